@@ -89,7 +89,10 @@ fn run(run: &RunSummary, report: &Report) -> String {
             escape(&run.workload),
             words::plural(run.clients as u64, "client")
         ),
-        words::plural(report.operations.iter().map(FunctionCounts::total).sum(), "operation"),
+        words::plural(
+            report.operations.iter().map(|counts| counts.ok).sum(),
+            "successful operation",
+        ),
     ];
     if run.duration_ns > 0 {
         parts.insert(2, words::duration(run.duration_ns));

@@ -20,6 +20,9 @@ const UNEXERCISED_CHARS_MAX: usize = 240;
 /// The property that says how to catch a planted bug that a run missed.
 const PLANTED_BUG: &str = "planted-bug-caught";
 
+/// The measurement that a pass shows, since it is the only one that says how the faults affected clients.
+const LONGEST_OUTAGE: &str = "longest-outage";
+
 /// How much the closing lines say.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -117,6 +120,9 @@ fn notable_properties(report: &Report) -> Vec<String> {
                 }),
         );
     }
+    let outage = with(&[Outcome::Pass]).find(|property| property.id == LONGEST_OUTAGE);
+    let outage = outage.filter(|_| report.verdict.outcome == RunOutcome::Pass && !report.faults.is_empty());
+    lines.extend(outage.map(|outage| format!("  {}: {}", outage.title, outage.detail)));
     let holding = match with(&[Outcome::Pass]).count() {
         0 => None,
         1 => Some("1 property holds".to_owned()),

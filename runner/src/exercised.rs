@@ -1,13 +1,13 @@
 //! Properties that keep a pass from claiming more than was tested.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use tribunal_checker::durability;
-use tribunal_history::report::{FaultSummary, FunctionCounts};
-use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Property, PropertyClass};
+use tribunal_history::report::FunctionCounts;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, PropertyClass, Value};
 
-use crate::backend::DiskModel;
-use crate::verdict::{coverage, grouped};
+use crate::coverage::Aspect;
+use crate::verdict::{counted, coverage, grouped};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
 const ATTEMPTS_MIN: u64 = 20;
@@ -23,7 +23,10 @@ pub(crate) fn add_durability(
     let Some(checked) = durability::check(specification, events) else {
         return;
     };
-    properties.push(checked.property);
+    // This check accepts more than the model's own, so its pass would contradict a violation that the other one found.
+    if findings.is_empty() || checked.property.verdict != Outcome::Pass {
+        properties.push(checked.property);
+    }
     let is_lost = |findings: &[Finding]| findings.iter().any(|finding| finding.class == AnomalyClass::LostWrite);
     if findings.is_empty() || is_lost(&checked.findings) && !is_lost(findings) {
         findings.splice(..0, checked.findings);
@@ -61,18 +64,33 @@ pub(crate) fn property(
     ))
 }
 
-/// Returns a property that says why durability was not tested, if it was not. It does not change the outcome.
-pub(crate) fn power_failure(disk: DiskModel, faults: &[FaultSummary]) -> Option<Property> {
-    let is_kill = |fault: &FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
-    let why = match disk {
-        DiskModel::Simulated | DiskModel::Unused => return None,
-        _ if !faults.iter().any(is_kill) => "no node was killed",
-        DiskModel::Unknown => "unless your kill command also drops unsynced writes",
-        DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
-        DiskModel::Volatile | DiskModel::VolatileFileSystem => return None,
-    };
-    let detail = format!("durability was not tested: {why}");
-    Some(coverage("power-failure", "Power failures", Outcome::Vacuous, detail))
+/// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
+/// values, as long as indeterminate dequeues can have taken them.
+pub(crate) fn queue_losses(specification: &str, events: &[Event]) -> Option<Property> {
+    if !durability::is_part_of(specification) {
+        return None;
+    }
+    let operations = tribunal_history::operation::pair(events).ok()?;
+    let succeeded = operations.iter().filter(|operation| operation.ending == Ending::Ok);
+    let (enqueues, others): (Vec<_>, Vec<_>) = succeeded.partition(|operation| operation.function == "enqueue");
+    let outputs = others
+        .iter()
+        .map(|operation| operation.output.get("value").unwrap_or(&operation.output));
+    let returned: HashSet<&Value> = outputs
+        .flat_map(|output| output.as_elements().unwrap_or(std::slice::from_ref(output)))
+        .collect();
+    let values = enqueues.iter().filter_map(|enqueue| enqueue.input.get("value"));
+    Some(match values.filter(|value| !returned.contains(value)).count() {
+        0 => Aspect::LostWrites.property(Outcome::Pass, "every acknowledged value came out of the queue"),
+        missing => Aspect::LostWrites.untested(
+            true,
+            format!(
+                "{} never came out of the queue, but indeterminate dequeues can explain that; let your client \
+                 receive and acknowledge separately",
+                counted(missing, "acknowledged value")
+            ),
+        ),
+    })
 }
 
 #[cfg(test)]
@@ -80,6 +98,53 @@ mod tests {
     use super::*;
     use crate::outcome::{exit_code, outcome};
     use crate::verdict::safety;
+
+    fn events(lines: &[String]) -> Vec<Event> {
+        let numbered = lines.iter().enumerate();
+        let mut text = r#"{"format":"tribunal-history","version":3}"#.to_owned();
+        text.extend(numbered.map(|(seq, line)| format!("\n{{\"seq\":{seq},\"time_ns\":{seq},{line}}}")));
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), text).expect("written");
+        tribunal_history::jsonl::read(file.path()).expect("a history")
+    }
+
+    fn operation(process: u32, function: &str, input: &str, ending: &str, output: &str) -> Vec<String> {
+        vec![
+            format!(r#""type":"invoke","process":{process},"node":"n1","function":"{function}","input":{input}"#),
+            format!(r#""type":"{ending}","process":{process},"output":{output}"#),
+        ]
+    }
+
+    #[test]
+    fn a_queue_whose_losses_can_hide_behind_timeouts_is_not_tested() {
+        for (output, expected) in [("1", Outcome::Pass), ("null", Outcome::Fail)] {
+            let lines = [
+                operation(0, "enqueue", r#"{"value":1}"#, "ok", "null"),
+                operation(1, "dequeue", "null", "info", "null"),
+                operation(0, "dequeue", "null", "ok", output),
+            ];
+            let property = queue_losses("total-queue", &events(&lines.concat()));
+            assert_eq!(property.map(|property| property.verdict), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_lost_write_is_not_contradicted_by_the_final_reads() {
+        let phase = |name: &str| vec![format!(r#""type":"phase","phase":"{name}""#)];
+        let lines = [
+            operation(0, "write", r#"{"key":"k","value":1}"#, "ok", "null"),
+            operation(1, "write", r#"{"key":"k","value":2}"#, "ok", "null"),
+            phase("heal"),
+            phase("final-reads"),
+            operation(2, "read", r#"{"key":"k"}"#, "ok", "1"),
+        ];
+        let lost = Finding::new("linearizable", AnomalyClass::LostWrite, "2 was lost.");
+        for (mut findings, count) in [(vec![], 1), (vec![lost], 0)] {
+            let mut properties = Vec::new();
+            add_durability("register", &events(&lines.concat()), &mut properties, &mut findings);
+            assert_eq!(properties.len(), count, "{properties:?}");
+        }
+    }
 
     #[test]
     fn a_vacuous_check_or_a_function_that_never_succeeds_exits_3() {

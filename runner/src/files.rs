@@ -11,6 +11,8 @@ use tribunal_history::jsonl::{self, ReadError, Reader};
 use tribunal_history::report::{FunctionCounts, RunOutcome};
 use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
 
+use super::availability::WriteTimeline;
+use super::load::MachineLoad;
 use super::nemesis::triggers;
 use super::outcome::ExitPolicy;
 use super::recorder::{ClosedRecording, Recorder};
@@ -98,7 +100,7 @@ pub(super) fn end(
     dir: &RunDir,
     schedule: &Schedule,
     recorder: &Recorder,
-    seen: &Observations,
+    (seen, load): (&Observations, &MachineLoad),
     policy: &ExitPolicy,
     progress: &dyn Progress,
 ) -> Result<Report, RunError> {
@@ -115,15 +117,16 @@ pub(super) fn end(
     });
     let (events, streamed) = read.map_err(unreadable)?;
     let mut checked = match streamed {
-        Some((counts, judgement)) => CheckedHistory {
+        Some((counts, judgement, writes)) => CheckedHistory {
             events: &events,
+            writes,
             counts,
             results: vec![judgement.into()],
         },
         None => CheckedHistory::of(spec, &events),
     };
     checked.results.extend(spec.checks.extensions.inspect_nodes(dir.path()));
-    let of_triggers = triggers::record::properties(dir.path(), schedule);
+    let of_triggers = triggers::record::properties(dir.path());
     checked.results.extend(of_triggers.into_iter().map(Into::into));
 
     progress.stage(Stage::Report);
@@ -131,7 +134,7 @@ pub(super) fn end(
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    let mut report = test.report(dir.path(), schedule, checked, seen, policy);
+    let mut report = test.report(dir.path(), schedule, checked, seen, load, policy);
     if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
         remove_data(dir);
     }
@@ -141,8 +144,8 @@ pub(super) fn end(
     Ok(report)
 }
 
-/// The counts of operations and the verdict for a history that was checked while it was read.
-type StreamedCheck = (Vec<FunctionCounts>, Judgement);
+/// The counts of operations, the verdict and the times of writes for a history that was checked while it was read.
+type StreamedCheck = (Vec<FunctionCounts>, Judgement, WriteTimeline);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
 /// returned, with the counts and the verdict of the operations.
@@ -156,10 +159,15 @@ fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Opti
         && count > EVENTS_HELD_MAX
     {
         let mut reader = Reader::open(&path)?;
+        let mut writes = WriteTimeline::default();
         let events = std::iter::from_fn(|| reader.next_event().transpose());
+        let events = events.inspect(|event| event.iter().for_each(|event| writes.add(event)));
         let followed = streamed::check(specification, checks.options.consistency, events)?;
         if let StreamingResult::Holds(streamed) = followed {
-            return Ok((streamed.marks, Some((streamed.counted.functions, streamed.judgement))));
+            return Ok((
+                streamed.marks,
+                Some((streamed.counted.functions, streamed.judgement, writes)),
+            ));
         }
     }
     Ok((jsonl::read(&path)?, None))

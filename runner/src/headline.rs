@@ -1,7 +1,10 @@
 //! Orders the findings of a run, and says in one line what the first one shows.
 
 use tribunal_checker::{Consistency, ConsistencyModel};
-use tribunal_history::{AnomalyClass, Finding};
+use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass};
+
+/// The text between two exits in the detail of the property `no-crash`.
+pub(crate) const EXIT_SEPARATOR: &str = " · ";
 
 /// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
 /// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
@@ -20,8 +23,27 @@ pub(crate) fn cause_first(findings: &mut [Finding]) {
     });
 }
 
+/// Returns the headline of a violation. A crash comes first, since it usually causes the rest. Only a violated invariant
+/// is closer to the cause.
+pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> String {
+    let is_failure = |one: &&Property| one.verdict == Outcome::Fail && one.class != PropertyClass::Coverage;
+    let mut failures = properties.iter().filter(is_failure);
+    let crash = failures
+        .clone()
+        .find(|one| ["no-panic", "no-crash"].contains(&one.id.as_str()));
+    let crash = crash.and_then(|crash| crash.detail.split(EXIT_SEPARATOR).next());
+    match (crash, findings.first()) {
+        (Some(crash), None) => crash.to_owned(),
+        (Some(crash), Some(finding)) if finding.class != AnomalyClass::BrokenPromise => {
+            format!("{crash} · also {}", of_finding(finding))
+        }
+        (_, Some(finding)) => of_finding(finding),
+        (None, None) => failures.next().map_or_else(String::new, tribunal_reports::failure),
+    }
+}
+
 /// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
-pub(crate) fn of_finding(finding: &Finding) -> String {
+fn of_finding(finding: &Finding) -> String {
     let title = finding.class.title();
     let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
     let key = finding.key.as_ref().map(|key| format!("key {key}"));
@@ -66,6 +88,22 @@ mod tests {
         ] {
             assert_eq!(of_finding(&finding(property, class, 0)), expected);
         }
+    }
+
+    #[test]
+    fn a_crash_comes_before_its_symptoms() {
+        let failed = |id, detail: &str| crate::verdict::safety(id, id, Outcome::Fail, detail.to_owned());
+        let properties = [
+            failed("progress-after-heal", "n1 is late"),
+            failed("no-crash", "n1 exited · n2 exited"),
+        ];
+        assert_eq!(of_violation(&properties, &[]), "n1 exited");
+        let lost = [finding("durability", AnomalyClass::LostWrite, 0)];
+        assert_eq!(
+            of_violation(&properties, &lost),
+            "n1 exited · also lost write on key k5"
+        );
+        assert_eq!(of_violation(&properties[..1], &lost), "lost write on key k5");
     }
 
     #[test]

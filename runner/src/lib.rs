@@ -8,6 +8,7 @@
 pub mod again;
 #[doc(hidden)]
 pub mod agreement;
+mod availability;
 mod backend;
 #[doc(hidden)]
 pub mod bench;
@@ -21,6 +22,7 @@ mod client;
 mod compat;
 #[doc(hidden)]
 pub mod control;
+mod coverage;
 #[doc(hidden)]
 pub mod doctor;
 #[doc(hidden)]
@@ -36,6 +38,8 @@ mod files;
 mod headline;
 #[doc(hidden)]
 pub mod holdings;
+mod liveness;
+mod load;
 mod model;
 #[doc(hidden)]
 pub mod narrow;
@@ -78,6 +82,7 @@ pub mod settings;
 #[doc(hidden)]
 pub mod shrink;
 mod spec;
+mod start_notices;
 #[doc(hidden)]
 pub mod streamed;
 #[cfg(feature = "bundled")]

@@ -21,6 +21,8 @@ use crate::backend::ActiveRun;
 #[doc(hidden)]
 pub use crate::compat::run;
 use crate::fail_fast::PeriodicCheck;
+use crate::liveness::{STALL_MAX, describe_stall};
+use crate::load::MachineLoad;
 use crate::outcome::ExitPolicy;
 use crate::recorder::Recorder;
 use crate::spec::{OptionalRequest, RunSpec};
@@ -72,6 +74,7 @@ async fn run_test(
             stop.store(true, Ordering::SeqCst);
         }
     });
+    let load = MachineLoad::default();
     let run = ActiveRun {
         spec,
         env: &env,
@@ -79,6 +82,7 @@ async fn run_test(
         schedule: &schedule,
         recorder: &recorder,
         logs: &logs.feed(),
+        load: &load,
         stop: &stop,
         progress,
     };
@@ -98,7 +102,7 @@ async fn run_test(
     let mut test = test.clone();
     let measured = measured.into_iter().map(|property| Arc::new(property) as _);
     test.spec.checks.history.extend(measured);
-    let report = files::end(&test, &dir, &schedule, &recorder, &seen, policy, progress)?;
+    let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;
     Ok((report, dir.path().to_owned()))
 }
 
@@ -148,7 +152,7 @@ pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Out
 }
 
 /// Polls `future` for at most `time`. Unlike the runtime's timeout, it takes a future that is not `Send`.
-async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         output = future => Some(output),
@@ -166,7 +170,12 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
     loop {
         let before = clock.monotonic();
         let done = within(TICK, running.as_mut()).await;
-        stall_max = stall_max.max(clock.monotonic().saturating_sub(before).saturating_sub(TICK));
+        let stall = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
+        stall_max = stall_max.max(stall);
+        run.load.add_stall(crate::nanos(recorder.elapsed()), stall);
+        if stall > STALL_MAX {
+            harness.log(|| tracing::warn!("{}", describe_stall(stall)));
+        }
         if let Err(error) = recorder.flush() {
             harness.report(format_args!("cannot write the history: {error}; is the disk full?"));
         }

@@ -33,6 +33,7 @@ pub(crate) struct RunSpec {
     pub nemesis: NemesisSpec,
     pub checks: CheckSpec,
     pub record: RunRecord,
+    pub requested: ExplicitRequests,
     /// The requests that the run does without. A request that it cannot do without is an error instead.
     pub unavailable: Vec<Unavailable>,
 }
@@ -98,6 +99,8 @@ pub(crate) struct CheckSpec {
     pub options: Options,
     /// Time after the heal within which every node must serve again.
     pub liveness_bound: Duration,
+    /// True if the run ends when a node crashes.
+    pub stops_at_crash: bool,
     /// Minimum number of successful operations.
     pub ok_min: u64,
 }
@@ -112,8 +115,34 @@ pub(crate) struct RunRecord {
     pub flags: BTreeMap<String, String>,
     /// Those of the flags that differ from their defaults.
     pub changed_flags: BTreeMap<String, String>,
+    /// The list of faults as it was written, which is part of the id of a failure in a campaign.
+    pub fault_list: String,
     /// The command that repeats the run, if it is not `tribunal run`.
     pub command: Option<String>,
+}
+
+/// The parts of a run that a flag or a file asks for. Unlike defaults, they must be exercised for a pass.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ExplicitRequests {
+    pub faults: Vec<FaultRequest>,
+    pub has_volatile_disk: bool,
+}
+
+/// A name in the list of faults. One fault that takes effect satisfies it.
+#[derive(Clone, Debug)]
+pub(crate) struct FaultRequest {
+    pub name: String,
+    /// The kinds that the name stands for; none if it is that of a custom fault.
+    pub kinds: BTreeSet<FaultKind>,
+}
+
+impl FaultRequest {
+    pub fn includes(&self, fault: &tribunal_history::Fault) -> bool {
+        match fault {
+            tribunal_history::Fault::Recorded { name } => *name == self.name,
+            fault => self.kinds.contains(&fault.kind()),
+        }
+    }
 }
 
 /// A request that the backend cannot meet.
@@ -133,7 +162,7 @@ pub(crate) enum OptionalRequest {
     VolatileDisk,
     /// The file operations among the crash points.
     FileEvents,
-    /// One of the faults of `--nemesis all`.
+    /// One of the default faults, of `--nemesis all`, or of a group.
     Fault(FaultKind),
 }
 
@@ -156,9 +185,22 @@ impl RunSpec {
         fixed.unwrap_or_else(|| (self.system.draw_schedule)(self))
     }
 
+    /// Returns true if the run does without something that it would use if it were available.
+    pub fn lacks(&self, request: OptionalRequest) -> bool {
+        self.unavailable.iter().any(|missing| missing.request == request)
+    }
+
     /// Returns the number of nodes that can become members in addition to the first ones.
     pub fn spares(&self) -> u16 {
         (self.system.spares)(self)
+    }
+
+    /// Returns the smallest number of members at a time. Removals leave three.
+    pub fn members_min(&self) -> u16 {
+        match self.nemesis.kinds.iter().any(|kind| kind.group() == "membership") {
+            true => self.cluster.nodes.min(3),
+            false => self.cluster.nodes,
+        }
     }
 
     /// Returns the largest number of members at a time.

@@ -8,21 +8,23 @@ use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
 use tribunal_checker::raft::Judged;
 use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
-use tribunal_history::report::{FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
+use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{
-    AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Select, Step,
-    Value,
+    AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Report, Schedule, Value,
 };
 use tribunal_nemesis::Coverage;
 pub use tribunal_reports::grouped;
-use tribunal_reports::{failure, plural};
-use tribunal_workload::{NodeProgress, NodeReads, progress_property};
+use tribunal_reports::plural;
+use tribunal_workload::{NodeProgress, NodeReads};
 
 use super::agreement::{Agreement, Difference};
-use super::backend::Leadership;
+use super::availability::{AvailabilityCheck, WriteTimeline};
+use super::coverage::{CoverageAccount, allow};
 use super::evidence::Snapshots;
-use super::headline::{cause_first, of_finding};
+use super::headline::{EXIT_SEPARATOR, cause_first, of_violation};
 use super::holdings::NodeDumps;
+use super::liveness::{self, STALL_MAX};
+use super::load::{MachineLoad, percent};
 use super::narrow::MinimalRepro;
 use super::outcome::{ExitPolicy, outcome};
 use super::report::ReportDraft;
@@ -97,6 +99,7 @@ pub struct FaultyCode {
 pub(crate) struct CheckedHistory<'a> {
     /// All events, or those that are not part of operations if the history is too long to hold.
     pub events: &'a [Event],
+    pub writes: WriteTimeline,
     /// The counts of operations by function.
     pub counts: Vec<FunctionCounts>,
     /// One result for each check of the test.
@@ -110,6 +113,7 @@ impl<'a> CheckedHistory<'a> {
         let checks = spec.checks.history.iter();
         Self {
             events,
+            writes: WriteTimeline::of(events),
             results: checks.map(|each| check::run(&**each, &history)).collect(),
             counts: tribunal_reports::function_counts(history.operations()),
         }
@@ -124,10 +128,12 @@ impl Test {
         schedule: &Schedule,
         checked: CheckedHistory<'_>,
         seen: &Observations,
+        load: &MachineLoad,
         policy: &ExitPolicy,
     ) -> Report {
         let CheckedHistory {
             events,
+            writes,
             counts,
             results,
         } = checked;
@@ -173,6 +179,9 @@ impl Test {
         }
         if let Some(specification) = spec.checks.specification() {
             exercised::add_durability(specification, events, &mut properties, &mut findings);
+            if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) {
+                properties.extend(exercised::queue_losses(specification, events));
+            }
         }
         let not_exercised = exercised::property(&properties, &counts, spec.functions());
         #[cfg(feature = "bundled")]
@@ -192,13 +201,21 @@ impl Test {
         }
         properties.extend(seen.acknowledged.clone());
         let profile = spec.clients.workload.profile();
-        properties.extend(
-            profile
-                .checks_liveness
-                .then(|| progress(spec.checks.liveness_bound, seen)),
-        );
-        properties.push(no_crash(seen));
+        // A crash comes before the lack of progress that it causes.
         properties.extend(seen.faulty_code.as_deref().map(no_panic));
+        properties.push(no_crash(seen));
+        let recovery = || liveness::recovery(spec.checks.liveness_bound, seen, events, load);
+        properties.extend(profile.checks_liveness.then(recovery));
+        if let Some(limit) = spec.config.max_outage.filter(|_| seen.harness_errors.is_empty()) {
+            let check = AvailabilityCheck {
+                limit,
+                members: spec.members_min().into(),
+                events,
+                faults: &draft.faults,
+                load,
+            };
+            properties.extend(check.properties(&writes));
+        }
         let mut at_the_end = final_reads(seen);
         if at_the_end.verdict == Outcome::Fail && !profile.needs_final_reads {
             at_the_end.verdict = Outcome::Vacuous;
@@ -215,20 +232,28 @@ impl Test {
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
         properties.push(coverage.property_with(&spec.nemesis.custom_names(), events));
         properties.extend(seen.snapshots.map(Snapshots::property));
-        let has_leaders = spec.system.leadership != Leadership::Ignored;
-        // Without terms, a primary that restarts is seen as a new leader, but nothing was elected.
-        let is_change =
-            |pair: &&[LeaderSpan]| spec.system.leadership == Leadership::Elected || pair[0].node != pair[1].node;
-        let changes = draft.leaders.windows(2).filter(is_change).count();
-        properties.extend(has_leaders.then(|| leader_change(spec, schedule, changes)));
         properties.push(tested(ok, spec.checks.ok_min));
         properties.extend(not_exercised);
+        let account = CoverageAccount {
+            spec,
+            schedule,
+            faults: &draft.faults,
+            not_tried: &coverage.not_tried,
+            leaders: &draft.leaders,
+            first_write_ns: writes.first_write_ns,
+        };
         if seen.started {
-            properties.extend(exercised::power_failure(spec.disk(), &draft.faults));
+            properties.extend(account.properties());
         }
         properties.extend(sensitivities);
+        properties.extend(writes.longest_outage(&draft.faults));
         properties.extend(spec.system.has_configured_client.then(|| clients(seen)));
-        properties.push(harness(seen));
+        properties.push(harness(seen, load));
+        allow(&spec.config.allow_untested, &mut properties);
+        let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
+        if properties.iter().any(is_undecided) {
+            properties.iter_mut().for_each(inconclusive_if_coverage_failed);
+        }
 
         let verdict = outcome(&properties, seen.interrupted);
         let planted = spec.record.flags.get("defect").filter(|_| verdict == RunOutcome::Pass);
@@ -238,32 +263,36 @@ impl Test {
         }
         cause_first(&mut findings);
         properties.sort_by_key(|property| severity(property.verdict));
-        let total: u64 = counts.iter().map(|count| count.total()).sum();
-        let effective = draft.faults.iter().filter(|fault| fault.effective).count();
+        let tested = account.summary(&properties);
         (draft.properties, draft.findings, draft.operations) = (properties, findings, counts);
         (draft.not_tried, draft.commands, draft.interrupted) = (coverage.not_tried, commands, seen.interrupted);
-        let headline = draft.headline(|| {
+        let mut headline = draft.headline(|| {
             format!(
-                "{}{} operations {}, under {}{}{}",
+                "{}{} successful operations {}, {tested}",
                 planted.map_or_else(String::new, |names| format!(
                     "the planted bug {names} was not detected · "
                 )),
-                grouped(total),
+                grouped(ok),
                 summary.unwrap_or_default(),
-                counted(effective, "fault"),
-                match has_leaders {
-                    true => format!(" and {}", counted(changes, "leader change")),
-                    false => String::new(),
-                },
-                describe_untried(&draft.not_tried)
             )
         });
+        // The error of a failed start has its own note.
+        let is_incomplete =
+            verdict == RunOutcome::InsufficientCoverage || verdict == RunOutcome::HarnessError && seen.started;
+        if let Some(overload) = load.overload().filter(|_| is_incomplete) {
+            headline += &format!(" · {overload}");
+        }
         draft.finish(policy, headline)
     }
 }
 
-/// Longest stall of Tribunal after which a check of timing still proves something.
-const STALL_MAX: Duration = Duration::from_secs(2);
+/// Makes a failure of coverage inconclusive. A cluster that is too slow to recover also completes too little, and the
+/// verdict must name that cause.
+fn inconclusive_if_coverage_failed(property: &mut Property) {
+    if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
+        property.verdict = Outcome::Unknown;
+    }
+}
 
 /// Makes a failure inconclusive, since the machine may have stalled the members as long as Tribunal.
 fn inconclusive_for_stalls(property: &mut Property) {
@@ -356,21 +385,6 @@ fn invariant(judged: &Judged) -> Property {
     safety(judged.id, &title, judged.outcome, detail)
 }
 
-fn progress(bound: Duration, seen: &Observations) -> Property {
-    let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), bound);
-    if seen.progress.is_none() {
-        property.detail = "the run ended before its liveness phase".to_owned();
-    }
-    // Clients notice only a lack of CPU time. The recorder also waits for the disk, as the nodes do.
-    if seen.stall_max > STALL_MAX.max(bound / 4) {
-        property
-            .detail
-            .extend((property.verdict == Outcome::Fail).then_some('.'));
-        inconclusive_for_stalls(&mut property);
-    }
-    property
-}
-
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
 fn final_reads(seen: &Observations) -> Property {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
@@ -416,7 +430,7 @@ fn set_sizes(events: &[Event]) -> Option<String> {
 }
 
 fn no_crash(seen: &Observations) -> Property {
-    let exits = seen.unexpected_exits.join("; ");
+    let exits = seen.unexpected_exits.iter().unique().join(EXIT_SEPARATOR);
     let (verdict, detail) = if !seen.started {
         (Outcome::Vacuous, "the cluster never started".to_owned())
     } else if exits.is_empty() {
@@ -450,42 +464,6 @@ fn no_panic(found: &[FaultyCode]) -> Property {
         }
     };
     safety("no-panic", "No task of the store panics", verdict, detail)
-}
-
-/// Returns the property that leadership changed, which is required if a fault was long enough to depose a leader. A
-/// leader that only receives nothing may go on leading, since its followers still hear it.
-fn leader_change(spec: &RunSpec, schedule: &Schedule, changes: usize) -> Property {
-    let deposing = |step: &Step| {
-        let aimed = !matches!(step.fault.select(), Select::Nodes { .. });
-        let long = Duration::from_millis(step.duration_ms) > spec.cluster.election_timeout * 4;
-        let deposes = matches!(
-            step.fault.kind(),
-            FaultKind::Kill | FaultKind::Crash | FaultKind::Pause | FaultKind::Isolate | FaultKind::IsolateOutbound
-        );
-        aimed && long && deposes && spec.cluster.nodes > 1
-    };
-    let (verdict, detail) = match (changes, spec.system.leadership) {
-        (0, Leadership::Unknown) => (Outcome::Vacuous, "the system file has no `leader` command"),
-        // The system decides when another leader takes over, so a change is not required.
-        (0, Leadership::Named) => (Outcome::Vacuous, "the leader never changed"),
-        (0, _) if schedule.steps.iter().any(deposing) => {
-            (Outcome::Fail, "the leader never changed, so elections were not tested")
-        }
-        (0, _) => (Outcome::Vacuous, "no fault affected the leader for long enough"),
-        _ => (Outcome::Pass, &*format!("{} observed", counted(changes, "change"))),
-    };
-    coverage("leader-change", "Leadership changed", verdict, detail.to_owned())
-}
-
-/// Names the kinds of faults that were not tried, which a passing run must mention.
-fn describe_untried(kinds: &[FaultKind]) -> String {
-    const NAMED_MAX: usize = 3;
-    match kinds {
-        [] => String::new(),
-        [kind] => format!("; {kind} was not tried"),
-        kinds if kinds.len() <= NAMED_MAX => format!("; {} were not tried", kinds.iter().join(", ")),
-        kinds => format!("; {} kinds of faults were not tried", kinds.len()),
-    }
 }
 
 /// Returns what the headline adds for a valid history in which no operation observed anything.
@@ -529,13 +507,15 @@ fn clients(seen: &Observations) -> Property {
     )
 }
 
-fn harness(seen: &Observations) -> Property {
+fn harness(seen: &Observations, load: &MachineLoad) -> Property {
     let (verdict, detail) = if seen.harness_errors.is_empty() {
         (
             Outcome::Pass,
             format!(
-                "no errors; Tribunal itself was stalled for at most {} ms",
-                seen.stall_max.as_millis()
+                "no errors; Tribunal itself was stalled for at most {} ms{}",
+                seen.stall_max.as_millis(),
+                load.pressure()
+                    .map_or_else(String::new, |share| format!("; CPU pressure {}", percent(share)))
             ),
         )
     } else {
@@ -586,12 +566,12 @@ pub fn headline(
     let first = |wanted: &dyn Fn(&Property) -> bool| properties.iter().find(|property| wanted(property));
     match outcome {
         RunOutcome::Pass => shown(),
-        RunOutcome::Violation => match findings.first() {
-            Some(finding) => of_finding(finding),
-            None => first(&|property| property.verdict == Outcome::Fail).map_or_else(String::new, failure),
-        },
-        RunOutcome::Inconclusive => first(&|property| property.verdict == Outcome::Unknown)
-            .map_or_else(String::new, |property| property.detail.clone()),
+        RunOutcome::Violation => of_violation(properties, findings),
+        RunOutcome::Inconclusive => {
+            first(&|one| one.verdict == Outcome::Unknown && one.class != PropertyClass::Coverage)
+                .or_else(|| first(&|property| property.verdict == Outcome::Unknown))
+                .map_or_else(String::new, |property| property.detail.clone())
+        }
         RunOutcome::InsufficientCoverage => {
             first(&|property| property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage)
                 .map_or_else(String::new, |property| {
@@ -689,18 +669,6 @@ mod tests {
         let said = set_sizes(&events);
         assert_eq!(said.as_deref(), Some("; elements: 2 on n1, 0 on n2"));
         assert_eq!(set_sizes(&[]), None);
-    }
-
-    #[test]
-    fn what_was_not_tried_is_said() {
-        use FaultKind::{Isolate, Kill, Pause, Ring};
-        assert_eq!(describe_untried(&[]), "");
-        assert_eq!(describe_untried(&[Pause]), "; pause was not tried");
-        assert_eq!(describe_untried(&[Kill, Pause]), "; kill, pause were not tried");
-        assert_eq!(
-            describe_untried(&[Kill, Pause, Isolate, Ring]),
-            "; 4 kinds of faults were not tried"
-        );
     }
 
     #[test]

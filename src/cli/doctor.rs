@@ -51,6 +51,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
     let print = |status, text: &str| match status {
         Status::Ok => answer!("ok     {text}"),
         Status::Wrong => answer!("wrong  {text}"),
+        Status::Unavailable => answer!("no     {text}"),
         _ => answer!("       {text}"),
     };
     let interrupted = interrupt::flag()?;
@@ -63,6 +64,12 @@ pub fn run(args: &DoctorArgs) -> Exit {
         answer!("logs   {}/nodes/*/", diagnosis.dir.display());
     }
     match diagnosis.problems {
+        0 if diagnosis.unavailable > 0 => {
+            answer!(
+                "INSUFFICIENT COVERAGE  the system works, but this machine cannot provide all that its file asks for"
+            );
+            return Ok(exit_code(RunOutcome::InsufficientCoverage));
+        }
         0 => {
             let file = tribunal_reports::shell_word(&path.to_string_lossy());
             answer!("PASS  no problems found; next, run: {} run --system {file}", program());
@@ -88,11 +95,11 @@ fn host(runs_dir: &Path) -> Exit {
     for (kind, status, detail) in &diagnosis.faults {
         let (word, prefix) = match status {
             FaultStatus::Works => ("ok", ""),
-            FaultStatus::Broken => ("WRONG", ""),
+            FaultStatus::Broken | FaultStatus::NotReached => ("WRONG", ""),
             FaultStatus::Unproven => ("?", "supported, but had no visible effect this time: "),
             _ => ("no", ""),
         };
-        broken += u32::from(*status == FaultStatus::Broken);
+        broken += u32::from(matches!(status, FaultStatus::Broken | FaultStatus::NotReached));
         let detail = detail.lines().next().unwrap_or_default();
         answer!("{word:<5}  {:<17}  {prefix}{detail}", kind.name());
     }

@@ -148,6 +148,13 @@ impl Progress for ProgressDisplay {
     }
 
     fn counts(&self, elapsed: Duration, counts: &Counts) {
+        // The start has notices of its own, and nothing to count.
+        if *lock(&self.stage) == Some(Stage::Start) {
+            return self
+                .bar
+                .iter()
+                .for_each(|bar| bar.set_message(format!("{} s", elapsed.as_secs())));
+        }
         let line = line(counts);
         let Some(bar) = &self.bar else {
             return self.plain(elapsed, &line);

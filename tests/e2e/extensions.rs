@@ -59,7 +59,7 @@ fn a_stream_with_fencing_tokens_passes_and_its_bug_is_found() {
     }
     let (code, text) = tribunal(
         &example(&[]),
-        "run --system store.toml --time-limit 12s --nemesis kill,pause",
+        "run --system store.toml --time-limit 12s --nemesis kill,pause --allow-untested faults",
     );
     assert_eq!(code, 0, "{text}");
 
@@ -131,7 +131,7 @@ fn a_generator_is_read_only_as_far_as_needed_and_its_mistakes_are_harness_errors
         (
             format!("for _ in range(3): {append}"),
             0,
-            "3 operations passed the check fencing",
+            "3 successful operations passed the check fencing",
         ),
         (format!("{append}; print('{{}}')"), 4, "line 2: it has no string `type`"),
         ("raise SystemExit('last words')".to_owned(), 4, "ends with: last words"),

@@ -70,7 +70,8 @@ fn the_correct_toy_passes() {
     } else {
         ""
     };
-    let flags = format!("--nemesis kill,pause{clock} --nemesis-interval 2s --time-limit 12s");
+    let flags =
+        format!("--nemesis kill,pause{clock} --nemesis-interval 2s --time-limit 12s --allow-untested power-failure");
     let Some((directory, report)) = run("none", &flags, 0) else {
         return;
     };

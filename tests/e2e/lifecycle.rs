@@ -114,6 +114,9 @@ fn a_failed_start_shows_its_cause() {
             matches!(code, Some(4 | 64)) && output.contains(expected),
             "{to}: {code:?} {output}"
         );
-        assert!(!output.contains("within"), "{to} waited for a timeout: {output}");
+        assert!(
+            !output.contains("not ready within"),
+            "{to} waited for a timeout: {output}"
+        );
     }
 }

@@ -34,4 +34,5 @@ mod ssh;
 mod support;
 mod trees;
 mod triggers;
+mod verdicts;
 mod workloads;

@@ -81,7 +81,8 @@ fn passes(workload: &'static str) {
         return;
     };
     // The periodic checks must not end the run either.
-    let report = toy.run(0, "--fail-fast");
+    // A dequeue of the toy that times out may have taken a value.
+    let report = toy.run(0, "--fail-fast --allow-untested lost-writes");
     assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Pass));
     // Unique ids cannot be read back.
     let final_reads = if workload == "unique-ids" {

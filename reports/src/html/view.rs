@@ -28,7 +28,7 @@ const ROWS_MAX: usize = 400;
 const TEXT_CHARS_MAX: usize = 4_000;
 
 /// Ids of properties that only measure something, whatever their class.
-const MEASUREMENTS: [&str; 2] = ["sensitivity", "network"];
+const MEASUREMENTS: [&str; 3] = ["sensitivity", "network", "longest-outage"];
 
 /// Returns the data of the template.
 pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {

@@ -22,6 +22,7 @@ pub(crate) use self::capabilities::{
     Capabilities, Defaults, DiskModel, Feature, Leadership, Probe, ReplicaComparison, SystemTraits,
 };
 use crate::extensions::Extensions;
+use crate::load::MachineLoad;
 use crate::narrow::MinimalRepro;
 use crate::outcome::ExitPolicy;
 use crate::program::program;
@@ -142,6 +143,7 @@ pub(crate) struct ActiveRun<'a> {
     pub schedule: &'a Schedule,
     pub recorder: &'a Recorder,
     pub logs: &'a LogFeed,
+    pub load: &'a MachineLoad,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
     pub progress: &'a dyn Progress,

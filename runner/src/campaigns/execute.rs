@@ -235,11 +235,10 @@ impl Execution<'_> {
 }
 
 fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
-    let nemesis = test.spec.record.flags.get("nemesis").map_or("", String::as_str);
     CampaignRun {
         case: 0,
         seed: 0,
-        failures: failures(&report, nemesis),
+        failures: failures(&report, &test.spec.record.fault_list),
         system: report.run.system,
         outcome: report.verdict.outcome,
         headline: report.verdict.headline,

@@ -16,6 +16,7 @@ use tribunal_reports::failure;
 
 use super::failure::names_invariant;
 use super::matching::{accepts, current_system, without_faults};
+use crate::coverage::describe_untested;
 use crate::outcome::{ExitPolicy, outcome};
 use crate::verdict::{counted, grouped, property};
 
@@ -308,11 +309,15 @@ impl<'p> Tally<'p> {
                 _ => false,
             };
             parts.push(match verdicts.iter().find(wanted) {
+                Some(property) if property.verdict == Outcome::Fail => {
+                    format!("not enough was tested: {}", property.detail)
+                }
                 Some(property) => failure(property),
                 None if runs == 0 => "nothing was run".to_owned(),
                 None => {
                     let ok: u64 = self.cases.iter().map(|case| case.ok).sum();
-                    format!("no failure in {} operations", grouped(ok))
+                    let untested = describe_untested(self.cases.iter().flat_map(|case| &case.properties), "");
+                    format!("no failure in {} successful operations{untested}", grouped(ok))
                 }
             });
         }
@@ -720,7 +725,7 @@ mod tests {
         let alone = summary(&plan, std::slice::from_ref(&poor), None);
         assert_eq!(alone.outcome, RunOutcome::InsufficientCoverage);
         assert!(
-            alone.headline.starts_with("violated: faults: of seed 1 · "),
+            alone.headline.starts_with("not enough was tested: of seed 1 · "),
             "{}",
             alone.headline
         );

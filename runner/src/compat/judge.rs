@@ -7,6 +7,8 @@ use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
+use crate::availability::WriteTimeline;
+use crate::load::MachineLoad;
 use crate::outcome::ExitPolicy;
 pub use crate::verdict::*;
 use crate::{CheckResult, Test, sensitivity};
@@ -62,8 +64,9 @@ pub fn report(
     };
     let checked = CheckedHistory {
         events,
+        writes: WriteTimeline::of(events),
         counts: recorded.counts,
         results: vec![result],
     };
-    test.report(dir, schedule, checked, seen, policy)
+    test.report(dir, schedule, checked, seen, &MachineLoad::default(), policy)
 }

@@ -17,7 +17,7 @@ use crate::backend::process::shortens_logs;
 pub use crate::backend::simulation::Simulated;
 use crate::client::SystemClient;
 use crate::extensions::Extensions;
-use crate::spec::{CheckSpec, ClientSpec, ClusterSpec, NemesisSpec, RunRecord, RunSpec};
+use crate::spec::{CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, RunRecord, RunSpec};
 use crate::{Backend, Registry, RunConfig, Test};
 
 /// The plan of a run: all settings that decide what it does. It converts into a [`Test`].
@@ -154,6 +154,7 @@ impl From<&Plan> for Test {
                 extensions: Extensions::default(),
                 options: plan.check.clone(),
                 liveness_bound: plan.liveness_bound,
+                stops_at_crash: plan.fail_fast,
                 ok_min: plan.ok_min,
             },
             record: RunRecord {
@@ -161,9 +162,11 @@ impl From<&Plan> for Test {
                 started: plan.started.clone(),
                 flags: plan.config.clone(),
                 changed_flags: plan.given.clone(),
+                fault_list: plan.config.get("nemesis").cloned().unwrap_or_default(),
                 command: None,
             },
             system,
+            requested: ExplicitRequests::default(),
             unavailable: Vec::new(),
         };
         Self { backend, spec }

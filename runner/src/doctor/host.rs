@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::ensure;
 use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
@@ -47,7 +48,9 @@ pub enum FaultStatus {
     Broken,
     /// It was injected and had no effect, which can happen by chance.
     Unproven,
-    /// It was not injected.
+    /// This machine supports it, but the runs ended before its turn.
+    NotReached,
+    /// This machine does not support it.
     Unavailable,
 }
 
@@ -66,14 +69,15 @@ pub struct HostDiagnosis {
 /// Injects every kind of fault into the bundled store. Returns `None` if it was interrupted.
 ///
 /// # Errors
-/// Returns an error if the test cannot be run.
+/// Returns an error if the test cannot be run, or the cluster does not start or serve.
 pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Result<Option<HostDiagnosis>> {
     let binary = helper::path();
     // The other version is the same program again, in a process of its own.
     let other = format!("--upgrade-to={}", binary.display());
     let mut settings = RunConfig::from_words(&[&FLAGS[..], &[other.as_str()]].concat());
     settings.write_into(runs_dir.to_owned());
-    let Some((faults, dir)) = try_each(&settings.test(&Registry::default())?, |test| inject(test, runner))? else {
+    let test = settings.test(&Registry::default())?;
+    let Some((faults, dir)) = try_each(&test, |test| inject(test, runner))? else {
         return Ok(None);
     };
     let disk_error = try_own_disks(&binary).err();
@@ -84,6 +88,9 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
         Some(fault) if fault.effective => (kind, FaultStatus::Works, fault.detail.clone()),
         Some(fault) if is_certain(kind) => (kind, FaultStatus::Broken, fault.detail.clone()),
         Some(fault) => (kind, FaultStatus::Unproven, fault.detail.clone()),
+        None if test.spec.nemesis.kinds.contains(&kind) => {
+            (kind, FaultStatus::NotReached, "was not reached in time".to_owned())
+        }
         None => (
             kind,
             FaultStatus::Unavailable,
@@ -101,7 +108,7 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
 type TrialResult = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
-/// effect and did not are tried once more, for longer.
+/// effect and did not, or had no turn, are tried once more, for longer.
 fn try_each(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialResult {
     let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
         return Ok(None);
@@ -112,7 +119,7 @@ fn try_each(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialRe
         .spec
         .nemesis
         .kinds
-        .retain(|kind| is_certain(*kind) && best.get(kind).is_some_and(|fault| !fault.effective));
+        .retain(|kind| best.get(kind).is_none_or(|fault| is_certain(*kind) && !fault.effective));
     if again.spec.nemesis.kinds.is_empty() {
         return Ok(Some((faults, dir)));
     }
@@ -130,7 +137,18 @@ fn inject(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
     let seconds = spec.time_limit.as_secs();
     runner.status(&format!("{faults} tried on the bundled store, for about {seconds} s."));
     let (report, dir) = runner.run(test)?;
-    Ok((report.verdict.outcome != RunOutcome::Interrupted).then_some((report.faults, dir)))
+    if report.verdict.outcome == RunOutcome::Interrupted {
+        return Ok(None);
+    }
+    // Faults prove nothing on a cluster that does not work.
+    let has_served = report.operations.iter().any(|counts| counts.ok > 0);
+    ensure!(
+        has_served && report.verdict.outcome != RunOutcome::HarnessError,
+        "the bundled store could not be tested (see {}): {}",
+        dir.display(),
+        report.verdict.headline
+    );
+    Ok(Some((report.faults, dir)))
 }
 
 /// Returns the same test with one fault of each kind, one after the other. All times are multiplied by `stretch`.
@@ -203,7 +221,7 @@ fn unavailable_reason(kind: FaultKind, disks: Option<&str>) -> String {
         ("disk", Some(reason)) => reason.to_owned(),
         ("clock", _) if !cfg!(target_arch = "x86_64") => "needs a processor of the kind x86-64".to_owned(),
         ("link", _) if PRIVATE_FAULTS.contains(&kind) => "needs the private network".to_owned(),
-        _ => "was not reached in time".to_owned(),
+        _ => "is not available on this machine".to_owned(),
     }
 }
 

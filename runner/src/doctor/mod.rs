@@ -3,6 +3,7 @@
 mod extensions;
 mod host;
 mod network;
+mod requests;
 mod ssh;
 mod system;
 

@@ -17,21 +17,17 @@ use tribunal_workload::{
     Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
 };
 use tribunal_world_process::network::try_private_network;
-use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError};
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
 
 use crate::extensions::Extensions;
+use crate::resolve::DEFAULT_LIVENESS_BOUND;
 use crate::run_dir::{RunDir, STAMP};
+use crate::start_notices::with_notices;
 use crate::threads::block_on_until;
-
-/// Time limit for a client to accept a request: virtual machines start slowly.
-const CLIENT_WITHIN: Duration = Duration::from_secs(30);
 
 /// Number of failures before its first request after which a client is given up.
 const TRIES: u32 = 3;
-
-/// Time limit for a store to serve again after a fault.
-const RECOVERS_WITHIN: Duration = Duration::from_secs(15);
 
 /// The result of one step of [`check_system`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +39,10 @@ pub enum Status {
     Wrong,
     /// The step does not apply to this system.
     Skipped,
+    /// The step takes long, and has no result yet.
+    Waiting,
+    /// The system file asks for something that this machine cannot provide.
+    Unavailable,
 }
 
 /// The result of [`check_system`].
@@ -51,6 +51,8 @@ pub enum Status {
 pub struct Diagnosis {
     /// Number of problems.
     pub problems: u32,
+    /// Number of requests of the system file that this machine cannot meet.
+    pub unavailable: u32,
     /// The run directory, which has the logs of nodes and clients.
     pub dir: PathBuf,
 }
@@ -86,6 +88,7 @@ pub fn check_system(
 ) -> anyhow::Result<Option<Diagnosis>> {
     let file = Arc::new(file);
     super::ssh::check(&System::File(file.clone()), on_step)?;
+    let unavailable = super::requests::check(&file, on_step)?;
     let dir = RunDir::create(
         runs_dir,
         "doctor",
@@ -104,7 +107,8 @@ pub fn check_system(
                 &format!("using proxies instead of the private network: {error}"),
             );
         }
-        let cluster = Cluster::start(config, Arc::new(tribunal_world::NoRecorder)).await;
+        let start = Cluster::start(config, Arc::new(tribunal_world::NoRecorder));
+        let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
         on_step(Status::Ok, &format!("{nodes} nodes are ready after {took:.1} s"));
@@ -113,6 +117,7 @@ pub fn check_system(
             cluster: &cluster,
             file: &file,
             within: op_timeout,
+            timeouts: file.details()?.timeouts,
             on_step,
             clients: 0,
             problems: 0,
@@ -120,6 +125,7 @@ pub fn check_system(
         for workload in file.functions().keys() {
             check.workload(*workload).await;
         }
+        check.leader().await;
         for (error, times) in cluster.troubles().all() {
             check.problem(&format!("{error} ({times} times)"));
         }
@@ -129,7 +135,11 @@ pub fn check_system(
         let (problems, dir) = (check.problems, dir.path().to_owned());
         cluster.lost_host().map_or(Ok(()), |error| Err(anyhow!(error)))?;
         cluster.shutdown().await?;
-        Ok(Diagnosis { problems, dir })
+        Ok(Diagnosis {
+            problems,
+            unavailable,
+            dir,
+        })
     })?;
     let Some(diagnosis) = diagnosis.clone().filter(|diagnosis| diagnosis.problems == 0) else {
         return Ok(diagnosis);
@@ -151,11 +161,12 @@ struct TestClient {
     client: ProcessClient,
     messages: Messages,
     within: Duration,
+    timeouts: Timeouts,
 }
 
 impl TestClient {
     async fn perform(&mut self, op: &Op) -> OpResult {
-        let deadline = Instant::now() + CLIENT_WITHIN;
+        let deadline = Instant::now() + self.timeouts.client;
         let mut failed = 0;
         while let Err(failure) = self.client.connect(self.within).await {
             // A client that only needs more time has not failed.
@@ -192,7 +203,7 @@ impl TestClient {
 
     /// Repeats an operation until it succeeds, for as long as a store may need to recover.
     async fn eventually(&mut self, op: &Op) -> anyhow::Result<Value> {
-        let deadline = Instant::now() + RECOVERS_WITHIN;
+        let deadline = Instant::now() + recovery_time(&self.timeouts);
         loop {
             match self.perform(op).await {
                 OpResult::Done(output) => return Ok(output),
@@ -201,6 +212,11 @@ impl TestClient {
             }
         }
     }
+}
+
+/// Returns the time limit for a store to serve again after a fault, as in a run.
+fn recovery_time(timeouts: &Timeouts) -> Duration {
+    timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND)
 }
 
 fn describe(failure: &Failure) -> String {
@@ -216,6 +232,7 @@ struct SystemCheck<'a> {
     cluster: &'a Cluster,
     file: &'a SystemFile,
     within: Duration,
+    timeouts: Timeouts,
     /// Number of clients so far, which gives each its own number and its own values.
     clients: u32,
     problems: u32,
@@ -251,6 +268,24 @@ impl SystemCheck<'_> {
             client: self.world.honest_client(lane.index, node).for_workload(workload.name()),
             messages: Messages::new(workload, settings, lane),
             within: self.within,
+            timeouts: self.timeouts,
+        }
+    }
+
+    /// Checks that the file's `leader` names a node, if it has one.
+    async fn leader(&mut self) {
+        if self.file.leader.is_none() {
+            return;
+        }
+        let (mut target, deadline) = (self.cluster.target(), Instant::now() + recovery_time(&self.timeouts));
+        loop {
+            match target.leader().await {
+                Some(node) => return (self.on_step)(Status::Ok, &format!("`leader` names {node}")),
+                None if Instant::now() > deadline => {
+                    return self.problem("`leader` names no node; it must print the leader's name or address");
+                }
+                None => tokio::time::sleep(Duration::from_millis(500)).await,
+            }
         }
     }
 
@@ -339,7 +374,9 @@ impl SystemCheck<'_> {
         let killed = target.start(&kill, nodes).await;
         let started = target.stop(&kill, nodes).await;
         killed.and(started)?;
-        target.wait_until_ready(RECOVERS_WITHIN).await?;
+        // A restart may take as long as the first start.
+        let timeout = self.timeouts.start.max(recovery_time(&self.timeouts));
+        target.wait_until_ready(timeout).await?;
         for node in nodes {
             let mut probe = self.probe(workload, *node);
             let read = probe.messages.read("restarted");
@@ -364,7 +401,7 @@ fn staleness(file: &SystemFile, workload: Workload) -> Duration {
         .get(&workload)
         .is_some_and(|model| model != "linearizable");
     let recovery = file.details().ok().and_then(|details| details.timeouts.recovery);
-    recovery.unwrap_or(crate::resolve::DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
+    recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
 }
 
 fn value_of(write: &Op) -> &Value {

@@ -121,7 +121,9 @@ impl Search {
                 .chain(fail_fast.then(|| "--fail-fast".to_owned()));
             let mut settings = RunConfig::parse_overriding(words.map(Into::into))?;
             settings.write_into(self.runs_dir.clone());
-            let test = settings.test(&Registry::default())?;
+            let mut test = settings.test(&Registry::default())?;
+            // A crash may be another bug than the one that is looked for.
+            test.spec.checks.stops_at_crash = false;
             runner.status(&format!(
                 "{} on {system}: {} run {}",
                 case.name,

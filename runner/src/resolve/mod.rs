@@ -5,7 +5,7 @@
 
 mod nemesis;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timing;
 mod triggers;
 
@@ -19,14 +19,20 @@ use tribunal_world_process::{DiskMode, Snapshots};
 
 use crate::backend::{Capabilities, Defaults, Feature, SystemTraits};
 use crate::client::SystemClient;
+use crate::coverage::Aspect;
 use crate::extensions::Extensions;
 use crate::nemesis::tables::SequenceFile;
 use crate::settings::values::consistency;
-use crate::spec::{CheckSpec, ClientSpec, ClusterSpec, NemesisSpec, OptionalRequest, RunRecord, RunSpec, Unavailable};
+use crate::spec::{
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, RunRecord, RunSpec, Unavailable,
+};
 use crate::{Check, ClientFactory, Profile, Protocol, Registry, RunConfig, Workload};
 
 const DEFAULT_WORKLOAD: &str = "register";
 pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
+
+/// Number of operations that clients must issue within `--max-outage`, so that some of them are writes.
+const OPERATIONS_PER_OUTAGE_MIN: f64 = 30.0;
 
 /// Everything that the user asked for, with the files that it names already read.
 pub(crate) struct Request<'a> {
@@ -101,6 +107,7 @@ pub(crate) fn resolve(
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
+        stops_at_crash: config.fail_fast,
         ok_min: config.min_ok.unwrap_or((ok_default as u64).max(1)),
     };
     let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {
@@ -117,12 +124,62 @@ pub(crate) fn resolve(
         clients,
         nemesis: NemesisSpec::new(registry.faults().clone(), [].into()),
         checks,
+        requested: ExplicitRequests {
+            faults: Vec::new(),
+            has_volatile_disk: requests_volatile_disk(config)
+                || config.disk.is_none() && defaults.prefers_volatile_disk,
+        },
         unavailable: Vec::from_iter(fallback),
     };
+    prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
     timing::resolve(&mut spec)?;
+    record_resolved_defaults(&mut spec, defaults);
     Ok(spec)
+}
+
+/// Makes sure that the workload and the faults can show an outage that exceeds `--max-outage`.
+fn prepare_availability_check(spec: &mut RunSpec) -> anyhow::Result<()> {
+    let Some(limit) = spec.config.max_outage else {
+        return Ok(());
+    };
+    let rate_min = (OPERATIONS_PER_OUTAGE_MIN / limit.as_secs_f64()).ceil();
+    ensure!(
+        spec.clients.rate >= rate_min,
+        "at this rate, the gaps between writes would count as outages; use --rate {rate_min} or more, or raise --max-outage"
+    );
+    // A fault lasts for at least half of the interval.
+    let interval = (limit + Duration::from_secs(1)) * 2;
+    spec.config.nemesis_interval.get_or_insert(interval);
+    Ok(())
+}
+
+/// Records the faults that the default stands for on this system. A repetition gets every default as a flag, so the record
+/// also says which of them need not be exercised.
+fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
+    if defaults.depend_on_seed {
+        return;
+    }
+    let (config, flags) = (&spec.config, &mut spec.record.flags);
+    if config.nemesis.is_none() && defaults.default_faults_within.is_some() {
+        let kinds = spec.nemesis.kinds.iter().map(|kind| kind.name().to_owned());
+        let names = kinds.chain(spec.nemesis.custom.iter().cloned());
+        flags.insert(
+            "nemesis".to_owned(),
+            names.pad_using(1, |_| "none".to_owned()).join(","),
+        );
+    }
+    let optional = [
+        (Aspect::Faults, config.nemesis.is_none()),
+        (Aspect::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
+    ];
+    let optional = optional
+        .into_iter()
+        .filter_map(|(aspect, is_default)| is_default.then_some(aspect));
+    let allowed = optional.chain(config.allow_untested.iter().copied()).sorted().dedup();
+    let allowed = allowed.map(Aspect::id).join(",");
+    flags.extend((!allowed.is_empty()).then(|| ("allow-untested".to_owned(), allowed)));
 }
 
 /// Rejects flags for features that the backend lacks.
@@ -255,6 +312,7 @@ fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, pr
         started: request.started.clone(),
         flags: config.flags(),
         changed_flags,
+        fault_list: config.nemesis.unwrap_or_default(),
         command: None,
     }
 }

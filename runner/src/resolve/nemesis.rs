@@ -11,7 +11,7 @@ use super::{Request, fault_list, requests_volatile_disk};
 use crate::backend::{Capabilities, Feature, Leadership};
 use crate::fault::{kinds_used_by, on_nodes};
 use crate::nemesis::tables::{SequenceFile, unknown_fault};
-use crate::spec::{OptionalRequest, RunSpec, Unavailable};
+use crate::spec::{FaultRequest, OptionalRequest, RunSpec, Unavailable};
 
 /// Fills in the faults of a run whose cluster and clients are resolved.
 pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
@@ -52,9 +52,19 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     let is_all = built_in == "all";
     if is_all {
         kinds.retain(|kind| !capabilities.unfair_faults.contains(kind));
-        for (kind, reason) in capabilities.missing_faults.iter().filter(|(kind, _)| is_wanted(kind)) {
-            spec.do_without(OptionalRequest::Fault(*kind), reason);
-        }
+    }
+    let is_listed = |kind: &FaultKind| is_all || built_in.split(',').any(|name| name == kind.group());
+    let missing = capabilities.missing_faults.iter();
+    for (kind, reason) in missing.filter(|(kind, _)| is_listed(kind) && is_wanted(kind)) {
+        spec.do_without(OptionalRequest::Fault(*kind), reason);
+    }
+    // In a simulation, the seed chooses among the faults.
+    if !capabilities.defaults.depend_on_seed {
+        let written = config.nemesis.as_ref().filter(|written| written.trim() != "all");
+        let names = written.iter().flat_map(|_| list.split(',').map(str::trim));
+        let names = names.chain(request.selection.faults.iter().map(String::as_str));
+        let names = names.chain(config.upgrade_to.as_ref().map(|_| FaultKind::Upgrade.name()));
+        spec.requested.faults = fault_requests(names, &possible);
     }
     if spec.cluster.upgrade_to.is_some() {
         kinds.insert(FaultKind::Upgrade);
@@ -71,6 +81,22 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     spec.nemesis.fixed_schedule =
         script.map(|script| script.schedule(seed, cluster.nodes, cluster.election_timeout, spec.time_limit));
     compose(spec, capabilities, sequence)
+}
+
+/// Returns a request for each name that stands for a fault.
+fn fault_requests<'a>(names: impl Iterator<Item = &'a str>, possible: &BTreeSet<FaultKind>) -> Vec<FaultRequest> {
+    let requests = names
+        .filter(|name| !["none", "all", ""].contains(name))
+        .unique()
+        .map(|name| FaultRequest {
+            name: name.to_owned(),
+            kinds: match Script::named(name) {
+                Some(script) => script.kinds(),
+                // The names are valid, so any other one is that of a custom fault.
+                None => parse_kinds(name, possible).unwrap_or_default(),
+            },
+        });
+    requests.collect()
 }
 
 impl RunSpec {

@@ -5,7 +5,7 @@ use crate::backend::{Leadership, Probe};
 use crate::program::program;
 
 /// Resolves flags for a backend with every fault of processes, after `change` has adjusted its capabilities.
-fn resolved(flags: &[&str], change: impl FnOnce(&mut Capabilities)) -> Result<RunSpec, String> {
+pub(crate) fn resolved(flags: &[&str], change: impl FnOnce(&mut Capabilities)) -> Result<RunSpec, String> {
     let traits = SystemTraits::new("toy".to_owned());
     let mut capabilities = Capabilities::new(traits, tribunal_nemesis::kinds_in("process"));
     change(&mut capabilities);
@@ -71,6 +71,40 @@ fn the_machine_is_probed_only_if_the_run_needs_the_result() {
         capabilities.volatile_disks = Some(Probe::new(|| panic!("probed")));
     });
     assert_eq!(unavailable(&spec.expect("the defaults")), []);
+}
+
+#[test]
+fn the_recorded_settings_resolve_to_the_same_faults() {
+    let system_file = |capabilities: &mut Capabilities| {
+        capabilities.defaults.nemesis = "all";
+        capabilities.defaults.default_faults_within = Some([FaultKind::Kill, FaultKind::LinkDelay].into());
+    };
+    let first = resolved(&[], system_file).expect("the defaults");
+    let words = first
+        .record
+        .flags
+        .iter()
+        .map(|(flag, value)| format!("--{flag}={value}"))
+        .collect_vec();
+    let again = resolved(&words.iter().map(String::as_str).collect_vec(), system_file).expect("its own record");
+    assert_eq!(first.record.flags["nemesis"], "kill,link-delay");
+    assert_eq!(
+        (again.schedule(), &again.record.flags),
+        (first.schedule(), &first.record.flags)
+    );
+    assert_eq!(again.config.allow_untested, [Aspect::Faults]);
+}
+
+#[test]
+fn faults_outlast_the_longest_allowed_outage() {
+    let spec = resolved(
+        &["--max-outage=5s", "--nemesis=kill,pause,isolate", "--time-limit=5m"],
+        |_| {},
+    );
+    let steps = spec.expect("valid flags").schedule().steps;
+    let long = steps.iter().filter(|step| step.duration_ms > 5_000).count();
+    assert!(long * 2 > steps.len(), "{steps:?}");
+    assert!(resolved(&["--max-outage=1s", "--rate=5"], |_| {}).is_err_and(|error| error.contains("--rate 30")));
 }
 
 #[test]

@@ -23,6 +23,7 @@ use self::recorded::{as_lines, as_text};
 use self::values::{
     FaultTiming, PerNode, WorldName, duration_with_unit, nodes, per_node, positive_duration, rate, size,
 };
+use crate::coverage::Aspect;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
 const VALUE_BYTES_MAX: i64 = 1 << 16;
@@ -149,6 +150,13 @@ pub struct RunConfig {
     /// file]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) liveness_bound: Option<Duration>,
+    /// Check availability: while only a minority of the nodes is faulty, a write must be acknowledged within this time
+    /// [default: not checked, or that of the system file]
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
+    pub(crate) max_outage: Option<Duration>,
+    /// Let the run pass although these parts of it were unavailable or never exercised
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "PARTS")]
+    pub(crate) allow_untested: Vec<Aspect>,
     /// Minimum number of successful operations for a pass [default: 10 per second of --time-limit, fewer at low rates]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) min_ok: Option<u64>,
@@ -180,7 +188,7 @@ pub struct RunConfig {
     #[arg(help_heading = RESULTS, hide_short_help = true, long)]
     #[serde(skip)]
     pub(crate) keep_data: bool,
-    /// Stop at the first violation, then check and report as usual
+    /// Stop at the first violation or crash, then check and report as usual
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub(crate) fail_fast: bool,

@@ -140,7 +140,8 @@ mod tests {
     use super::*;
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
-    const REVIEWED: &str = "concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
+    const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s \
+        concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms keys=7 lie=stale-read liveness-bound=1m5s min-ok=3 \
         nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
         snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \

@@ -74,7 +74,7 @@ start_until() {
 passes_and_finds_the_bug() {
   system ops none
   expect 0 'faults that took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
-    --time-limit 12s --rate 40 --seed 1 --verbose
+    --time-limit 12s --rate 40 --seed 1 --verbose --allow-untested faults,power-failure
   grep -q 'Sometimes: n2 starts' runs/run/latest/report.json || fail "the assertion of n2 is missing"
   is_clean_within 0 db1 db2 db3
   system ops stale-reads
@@ -102,7 +102,7 @@ works_without_privileges() {
   expect 0 '/dev/net/tun' doctor "$file"
   grep -q 'faults on these hosts: kill, pause' out || fail "doctor does not list the faults"
   expect 64 'isolate needs the private network' run --system "$file" --nemesis isolate
-  expect 0 '^PASS' run --system "$file" --nemesis kill,pause --nemesis-interval 1s --time-limit 6s --rate 40 --seed 1
+  expect 0 '^PASS' run --system "$file" --nemesis kill,pause --nemesis-interval 1s --time-limit 6s --rate 40 --seed 1 --allow-untested faults,power-failure
   is_clean_within 0 db1 db2 db3
 }
 

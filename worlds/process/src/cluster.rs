@@ -24,6 +24,7 @@ mod clients;
 mod clocks;
 mod commanded;
 mod commands;
+mod crash_cause;
 mod damage;
 mod disks;
 mod halts;
@@ -208,6 +209,7 @@ impl Cluster {
             monitor_task: harness.spawn("the cluster's monitor", Arc::clone(&monitor).run()),
         };
         monitor.probes.commands.build().await?;
+        harness.wait_for("the hosts of the nodes");
         harness
             .spawn_blocking("the start of the hosts", after_build)
             .await
@@ -345,6 +347,12 @@ impl Cluster {
     /// Returns an error if the system does not provide it.
     pub fn processor_time(&self) -> io::Result<Duration> {
         self.target.supervisor.cpu_time()
+    }
+
+    /// Returns the total time that each thread of the nodes has waited for a CPU, by node and thread id. It covers the
+    /// nodes that run on this machine.
+    pub fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
+        self.target.supervisor.cpu_waits()
     }
 
     /// Returns the nodes that exited by themselves, in order of time. Each is a finding about the system or its

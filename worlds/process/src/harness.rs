@@ -28,11 +28,22 @@ const ERRORS_MAX: usize = 5;
 
 tokio::task_local!(static CURRENT: Harness);
 
-/// The errors and the log of one run. Clones share them. The default has no log file.
+/// The errors, the log and the current start step of one run. Clones share them. The default has no log file.
 #[derive(Clone, Debug, Default)]
 pub struct Harness {
     errors: Arc<Mutex<Vec<String>>>,
+    start_step: Arc<Mutex<Option<StartStep>>>,
     log: Option<Dispatch>,
+}
+
+/// The step that the start of a cluster is waiting for.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StartStep {
+    /// The words that follow "waiting for".
+    pub description: String,
+    /// True if the step has returned an error and is being retried.
+    pub has_failed: bool,
 }
 
 impl Harness {
@@ -46,8 +57,8 @@ impl Harness {
         let targets = ["tribunal_runner", "tribunal_world"].map(|target| (target, Level::INFO));
         let subscriber = tracing_subscriber::fmt().with_writer(file).finish();
         Ok(Self {
-            errors: Arc::default(),
             log: Some(subscriber.with(Targets::from_iter(targets)).into()),
+            ..Self::default()
         })
     }
 
@@ -79,6 +90,29 @@ impl Harness {
     /// Returns true once a failure has been reported.
     pub fn has_failed(&self) -> bool {
         !self.lock().is_empty()
+    }
+
+    /// Returns the step that the start of the cluster has reached.
+    pub fn start_step(&self) -> Option<StartStep> {
+        self.start_step.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records that the start of the cluster is waiting for a step.
+    pub(crate) fn wait_for(&self, step: impl Display) {
+        self.set_start_step(step.to_string(), false);
+    }
+
+    /// Records that the start of the cluster retries a step after an error.
+    pub(crate) fn retry(&self, step: impl Display, error: impl Display) {
+        self.set_start_step(format!("{step}, which failed: {error}"), true);
+    }
+
+    fn set_start_step(&self, description: String, has_failed: bool) {
+        let step = StartStep {
+            description,
+            has_failed,
+        };
+        *self.start_step.lock().unwrap_or_else(PoisonError::into_inner) = Some(step);
     }
 
     /// Sends the `tracing` events of `emit` to the run's log, and to the subscriber of the program that embeds Tribunal.

@@ -44,7 +44,7 @@ pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedE
 pub use env::{ToolClock, ToolEnv, ToolRuntime};
 pub use error::WorldError;
 #[doc(hidden)]
-pub use harness::{Harness, LOG_FILE};
+pub use harness::{Harness, LOG_FILE, StartStep};
 pub use link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use messages::{MessageClient, ProtocolErrors};
 pub use network::NetworkMode;

@@ -10,20 +10,22 @@ use tribunal_nemesis::triggers::Triggers;
 use tribunal_workload::FaultyClient;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
-use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, UnexpectedExit};
+use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, WorldError};
 
 use crate::backend::ActiveRun;
 use crate::evidence::{self, Snapshots};
 use crate::fault::RegistryTarget;
 use crate::holdings::NodeDumps;
+use crate::load::{CpuWaits, SAMPLE_INTERVAL};
 use crate::narrow::{self, MinimalRepro};
 use crate::nemesis::triggers::RunningTriggers;
 use crate::phases::Phases;
-use crate::run::unless_stopped;
+use crate::run::{unless_stopped, within};
 use crate::spec::RunSpec;
+use crate::start_notices::with_notices;
 use crate::threads::blocking;
 use crate::verdict::Observations;
-use crate::{BoxClient, ClientContext, Node, Stage};
+use crate::{BoxClient, ClientContext, Node, Stage, nanos};
 
 /// Does everything between the start and the end of the cluster.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
@@ -42,10 +44,16 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
     let start = Cluster::start_on(config, spec.cluster.network, Arc::new(run.recorder.clone()));
-    let cluster = match unless_stopped(run.stop, start).await {
+    let start = with_notices(start, |line| run.progress.notice(line));
+    let cluster = match unless_stopped(run.stop, watched(run, None, start)).await {
         Some(Ok(cluster)) => cluster,
         Some(Err(error)) => {
-            let error = format!("the system could not be started: {error}");
+            let overload = run
+                .load
+                .overload()
+                .filter(|_| matches!(error, WorldError::NotReady { .. }));
+            let overload = overload.map_or_else(String::new, |overload| format!(", possibly because {overload}"));
+            let error = format!("the system could not be started{overload}: {error}");
             seen.harness_errors.push(error);
             return seen;
         }
@@ -53,12 +61,12 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         None => return seen,
     };
     seen.started = true;
-    run_phases(&cluster, run, &mut seen).await;
+    watched(run, Some(&cluster), run_phases(&cluster, run, &mut seen)).await;
     if !run.stop.load(Ordering::SeqCst) {
         seen.holdings = NodeDumps::at_rest(&cluster, spec.checks.liveness_bound).await;
     }
     seen.troubles = cluster.troubles().all();
-    seen.unexpected_exits = cluster.unexpected_exits().iter().map(describe_exit).collect();
+    seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
     if let Err(error) = cluster.shutdown().await {
         let error = format!("the cluster did not shut down cleanly: {error}");
         seen.harness_errors.push(error);
@@ -66,6 +74,28 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
     seen.snapshots = shortens_logs(system, spec).then(|| Snapshots::count(dir));
     seen
+}
+
+/// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
+async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl Future<Output = T>) -> T {
+    let sample = || {
+        let waits = cluster.map_or_else(CpuWaits::new, Cluster::cpu_waits);
+        run.load.sample(nanos(run.recorder.elapsed()), waits);
+    };
+    let mut future = std::pin::pin!(future);
+    loop {
+        sample();
+        if let Some(output) = within(SAMPLE_INTERVAL, future.as_mut()).await {
+            sample();
+            return output;
+        }
+        if let Some(cluster) = cluster.filter(|_| run.spec.checks.stops_at_crash)
+            && let Some(exit) = cluster.unexpected_exits().first()
+            && !run.stop.swap(true, Ordering::SeqCst)
+        {
+            run.progress.notice(&format!("VIOLATED: {exit}"));
+        }
+    }
 }
 
 async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) {
@@ -181,12 +211,4 @@ impl World for TestWorld<'_> {
     {
         self.world.spawn(number, task)
     }
-}
-
-/// Describes a node that exited unexpectedly.
-fn describe_exit(exit: &UnexpectedExit) -> String {
-    format!(
-        "{} exited unexpectedly ({}); the last line of its log: {}",
-        exit.node, exit.ending, exit.last_line
-    )
 }

@@ -73,6 +73,7 @@ impl Driver for System {
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
         config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
         config.op_timeout = config.op_timeout.or(details.timeouts.operation);
+        config.max_outage = config.max_outage.or(details.timeouts.outage);
         config.nemesis = config.nemesis.take().or_else(|| extensions.nemesis.faults.clone());
         if let Nodes::Running(endpoints) = &file.nodes
             && config.nodes.map(usize::from) != Some(endpoints.len())

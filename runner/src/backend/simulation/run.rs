@@ -16,6 +16,7 @@ use tribunal_simulation::{FindingKind, Host, Settings, SimClock, Simulation, Sto
 use super::record;
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
+use crate::load::MachineLoad;
 use crate::outcome::ExitPolicy;
 use crate::phases::Phases;
 use crate::recorder::{ClosedRecording, Recorder};
@@ -82,7 +83,15 @@ pub fn run_test(
     let path = dir.path().join(record::TRACE_FILE);
     ended.summary.save(&path).map_err(RunError::write(path))?;
     digests.end()?;
-    let report = files::end(test, &dir, &schedule, &recorder, &ended.seen, policy, progress)?;
+    let report = files::end(
+        test,
+        &dir,
+        &schedule,
+        &recorder,
+        (&ended.seen, &MachineLoad::default()),
+        policy,
+        progress,
+    )?;
     Ok((report, dir.path().to_owned(), ended))
 }
 
@@ -102,7 +111,14 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
     };
     let checked = CheckedHistory::of(&test.spec, &events);
     InMemoryRun {
-        report: test.report(Path::new(""), &schedule, checked, &ended.seen, policy),
+        report: test.report(
+            Path::new(""),
+            &schedule,
+            checked,
+            &ended.seen,
+            &MachineLoad::default(),
+            policy,
+        ),
         events,
         clients,
         ended,

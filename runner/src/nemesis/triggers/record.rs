@@ -4,11 +4,11 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use tribunal_history::{NodeId, Outcome, Property, Record, Schedule};
+use tribunal_history::{NodeId, Outcome, Property, Record};
 use tribunal_reports::plural;
 
 use super::points::{CrashPointCounts, is_log};
-use crate::verdict::coverage;
+use crate::coverage::Aspect;
 
 /// The name of the file in the run directory.
 pub(crate) const FILE: &str = "triggers.json";
@@ -55,7 +55,7 @@ impl Record for TriggerRecord {
 }
 
 /// Returns the properties of the triggers of the run in `dir`; none if it had no triggers.
-pub(crate) fn properties(dir: &Path, schedule: &Schedule) -> Vec<Property> {
+pub(crate) fn properties(dir: &Path) -> Vec<Property> {
     let Ok(record) = TriggerRecord::load_within(dir, FILE) else {
         return Vec::new();
     };
@@ -63,7 +63,7 @@ pub(crate) fn properties(dir: &Path, schedule: &Schedule) -> Vec<Property> {
         .triggers
         .iter()
         .any(|count| count.trigger.ends_with(" at crash-points"));
-    let fired = (!record.triggers.is_empty()).then(|| record.fired(!schedule.steps.is_empty()));
+    let fired = (!record.triggers.is_empty()).then(|| record.fired());
     fired
         .into_iter()
         .chain(has_points.then(|| record.crash_points()))
@@ -71,14 +71,10 @@ pub(crate) fn properties(dir: &Path, schedule: &Schedule) -> Vec<Property> {
 }
 
 impl TriggerRecord {
-    /// A trigger that never fired is not exercised. If the run had no fault at all for that reason, it tested nothing.
-    fn fired(&self, has_other_faults: bool) -> Property {
+    /// Every trigger was requested, so each must fire.
+    fn fired(&self) -> Property {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
-        let verdict = match (idle.is_empty(), fired.is_empty() && !has_other_faults) {
-            (true, _) => Outcome::Pass,
-            (false, false) => Outcome::Vacuous,
-            (false, true) => Outcome::Fail,
-        };
+        let verdict = if idle.is_empty() { Outcome::Pass } else { Outcome::Fail };
         let idle = idle.iter().map(|count| match count.skipped {
             0 => format!("not tried: `{}` never fired", count.trigger),
             _ => format!(
@@ -89,9 +85,11 @@ impl TriggerRecord {
         let fired = fired
             .iter()
             .map(|count| format!("`{}` fired {}", count.trigger, plural(count.fired, "time")));
-        coverage("triggers", "Triggers fired", verdict, idle.chain(fired).join("; "))
+        Aspect::Triggers.property(verdict, idle.chain(fired).join("; "))
     }
 
+    /// A search must try half of the file operations that it saw. It cannot try all: some occur only at the first
+    /// start, and there is no end to the kinds of log lines.
     fn crash_points(&self) -> Property {
         let share = |of_logs: bool| {
             let class = self.points.0.iter().filter(|(name, _)| is_log(name) == of_logs);
@@ -124,11 +122,45 @@ impl TriggerRecord {
         if untried.len() > NAMED_MAX {
             detail += &format!(" and {} more in {FILE}", untried.len() - NAMED_MAX);
         }
-        let verdict = if untried.len() < self.points.0.len() {
-            Outcome::Pass
+        let has_files = self.points.0.keys().any(|name| !is_log(name));
+        let decisive = self.points.0.iter().filter(|(name, _)| is_log(name) != has_files);
+        let tried = decisive.clone().filter(|(_, point)| point.tried > 0).count();
+        if !self.sees_files {
+            Aspect::CrashPoints.untested(true, detail)
+        } else if tried == 0 || tried * 2 < decisive.count() {
+            Aspect::CrashPoints.untested(true, detail + "; raise --time-limit")
         } else {
-            Outcome::Vacuous
+            Aspect::CrashPoints.property(Outcome::Pass, detail)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::points::{LOG_PREFIX, PointCounts};
+    use super::*;
+
+    #[test]
+    fn a_crash_search_must_try_half_of_the_file_operations() {
+        let verdict = |tried_files: u64, sees_files| {
+            let point = |tried| PointCounts {
+                seen: 1,
+                tried,
+                tried_in_recovery: 0,
+            };
+            let files = (0..12).map(|index| (format!("after write {index}"), point(u64::from(index < tried_files))));
+            let logs = (0..50).map(|index| (format!("{LOG_PREFIX}{index}"), point(0)));
+            let record = TriggerRecord {
+                sees_files,
+                points: CrashPointCounts(files.chain(logs).collect()),
+                ..TriggerRecord::default()
+            };
+            record.crash_points().verdict
         };
-        coverage("crash-points", "Crash points tried", verdict, detail)
+        assert_eq!(
+            [2, 5, 6].map(|tried| verdict(tried, true)),
+            [Outcome::Fail, Outcome::Fail, Outcome::Pass]
+        );
+        assert_eq!(verdict(12, false), Outcome::Fail);
     }
 }

@@ -45,6 +45,24 @@ impl Process {
         Ok(Duration::from_millis(ticks * 10))
     }
 
+    /// Returns the id of each thread, with the total time for which it was runnable and waited for a CPU; see the
+    /// kernel's `scheduler/sched-stats.rst`. It is empty if the process is gone, or the kernel keeps no such statistics.
+    pub fn cpu_waits(&self) -> Vec<(u32, Duration)> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let waits = threads.filter_map(|thread| {
+            let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            let waited_ns = text.split_ascii_whitespace().nth(1)?.parse().ok()?;
+            Some((
+                thread.file_name().to_str()?.parse().ok()?,
+                Duration::from_nanos(waited_ns),
+            ))
+        });
+        waits.collect()
+    }
+
     /// Returns the number of stopped threads (state T), and the number of all threads.
     ///
     /// # Errors

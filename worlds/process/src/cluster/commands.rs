@@ -16,6 +16,7 @@ use super::log_summary::log_summary;
 use super::node::log_tail;
 use crate::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
 use crate::error::WorldError;
+use crate::harness::Harness;
 use crate::host::{Limits, Output};
 use crate::system::file::SystemFile;
 use crate::system::template::{Template, Values};
@@ -193,6 +194,7 @@ impl CommandRunner {
         };
         make_directory(&layout.config.run_dir)?;
         let log = layout.config.run_dir.join("build.log");
+        Harness::current().wait_for(format_args!("`build`; its output is in {}", log.display()));
         let call = Invocation {
             values: Values::of_endpoint(NodeId(1), &file.folder, ""),
             node: None,
@@ -228,6 +230,7 @@ impl CommandRunner {
         node: NodeId,
     ) -> Result<(), WorldError> {
         let log = self.layout().directory(node).join(format!("{key}.log"));
+        Harness::current().wait_for(format_args!("`{key}` on {node} ({})", step.program()));
         let mut call = self.on_node(file, step, node, self.layout().config.start_timeout);
         call.log.clone_from(&log);
         let reason = self.run(call).await.err().map(|error| format!("`{key}`: {error}"));

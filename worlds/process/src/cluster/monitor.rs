@@ -206,6 +206,9 @@ impl Monitor {
             let Some((node, reason)) = unready else {
                 return Ok(());
             };
+            if is_starting {
+                self.supervisor.harness.wait_for(format_args!("the nodes: {reason}"));
+            }
             if began.elapsed() > timeout {
                 return Err(self.not_ready(node, timeout, reason));
             }

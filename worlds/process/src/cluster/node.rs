@@ -18,6 +18,8 @@ pub(super) struct Node {
     /// The current incarnation, or the last one.
     pub(super) incarnation: Incarnation,
     pub(super) lifecycle: Lifecycle,
+    /// The size of its log when that incarnation started.
+    pub(super) log_start: u64,
     /// True if its member was added to a running cluster, and is not a founder.
     pub(super) has_joined: bool,
     /// True if its member is being removed, so that the node may exit by itself.
@@ -111,7 +113,7 @@ pub struct UnexpectedExit {
     pub incarnation: Incarnation,
     /// The exit status.
     pub ending: ExitStatus,
-    /// The last line of its log, which often has the reason.
+    /// The cause according to its log: the exception or panic, or else the last line.
     pub last_line: String,
     /// The path of its log.
     pub log: PathBuf,
@@ -119,9 +121,14 @@ pub struct UnexpectedExit {
 
 impl std::fmt::Display for UnexpectedExit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} exited unexpectedly: {}", self.node, self.ending)?;
+        let when = if self.incarnation == Incarnation(0) {
+            ""
+        } else {
+            " after a restart"
+        };
+        write!(f, "{} exited unexpectedly{when} ({})", self.node, self.ending)?;
         if !self.last_line.is_empty() {
-            write!(f, "; the end of its log: {}", self.last_line)?;
+            write!(f, ": {}", self.last_line)?;
         }
         Ok(())
     }
@@ -150,28 +157,14 @@ pub(super) fn read_tail(log: &Path, size: u64) -> String {
     String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
 }
 
-/// Returns the last line of a log. If the log ends in a Go stack trace, it returns the message before that.
-pub(super) fn last_message(log: &Path) -> String {
-    let tail = log_tail(log, 200);
-    let last = tail.lines().last().unwrap_or_default();
-    let is_message = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
-    let message = tail.lines().rfind(is_message).filter(|_| last.starts_with('\t'));
-    message.unwrap_or(last).to_owned()
+/// Returns the size of a log; 0 if there is none.
+pub(super) fn log_size(log: &Path) -> u64 {
+    log.metadata().map_or(0, |metadata| metadata.len())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_stack_trace_is_skipped_only_at_the_end_of_a_log() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let panic = "panic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
-        for (more, message) in [("", "panic: out of range"), ("disk full\n", "disk full")] {
-            std::fs::write(file.path(), [panic, more].concat()).expect("written");
-            assert_eq!(last_message(file.path()), message);
-        }
-    }
 
     #[test]
     fn the_tail_of_a_log_is_its_last_lines_whatever_they_hold() {

@@ -43,6 +43,7 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
 async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let (layout, commands) = (&monitor.supervisor.layout, &monitor.probes.commands);
     for image in layout.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
+        monitor.supervisor.harness.wait_for("an image to be unpacked");
         image.unpack(&file.folder, &layout.config.trampoline).await?;
     }
     try_join_all(
@@ -87,6 +88,7 @@ async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Resu
 /// Sends `setup` to the client of each node in turn, until one succeeds: only the leader may be able to.
 async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration) -> Result<(), WorldError> {
     let deadline = Instant::now() + timeout;
+    monitor.supervisor.harness.wait_for("the client's response to `setup`");
     for node in nodes.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
         let left = left.max(monitor.supervisor.layout.details.timeouts.probe);
@@ -94,6 +96,10 @@ async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration
             break;
         };
         monitor.check_startup()?;
+        monitor
+            .supervisor
+            .harness
+            .retry(format_args!("`setup` on {node}"), &error);
         if Instant::now() > deadline {
             return Err(monitor.not_ready(*node, timeout, format!("`setup` failed on {node}: {error}")));
         }
@@ -105,6 +111,7 @@ async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration
 /// Waits for the first leader, if clients need one.
 async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let (layout, deadline) = (&monitor.supervisor.layout, Instant::now() + timeout);
+    monitor.supervisor.harness.wait_for("`leader` to name a node");
     while layout.details.route == Route::Leader
         && file.leader.is_some()
         && monitor.probes.clients.leader.get().is_none()

@@ -13,10 +13,11 @@ use tribunal_history::evidence::MAGIC;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
 use tribunal_world::recorder::ClusterRecorder;
 
+use super::crash_cause::crash_cause;
 use super::launcher::Launcher;
 use super::layout::{Layout, remove_directory};
 use super::links::ClusterNetwork;
-use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, last_message};
+use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, log_size, read_tail};
 use super::{lock, wait_until};
 use crate::error::WorldError;
 use crate::harness::Harness;
@@ -34,6 +35,9 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum time that a fault waits for restarted nodes. It is well below the time that the nemesis allows for its end.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Number of bytes at the end of a log in which the cause of a crash is searched. Go prints every goroutine after it.
+const CAUSE_BYTES_MAX: u64 = 256 << 10;
 
 /// The owner of the nodes' processes.
 pub(super) struct Supervisor {
@@ -175,7 +179,9 @@ impl Supervisor {
             record(NodeState::Exited, format!("{status}: files of it are damaged"));
         } else {
             let log = self.layout.log(id);
-            let last_line = last_message(&log);
+            // The lines of earlier incarnations say nothing about this exit.
+            let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
+            let last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
             let separator = if last_line.is_empty() { "" } else { ": " };
             record(NodeState::Exited, format!("{status}{separator}{last_line}"));
             return Some(UnexpectedExit {
@@ -235,6 +241,21 @@ impl Supervisor {
         Ok(sum)
     }
 
+    pub(super) fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
+        let root = |node: &Node| Some((node.id, node.process()?.program.root()?));
+        let roots: Vec<_> = self.lock().nodes().filter_map(root).collect();
+        let mut waits = BTreeMap::new();
+        for (node, root) in roots {
+            let threads = root
+                .descendants()
+                .into_iter()
+                .chain([root])
+                .flat_map(|process| process.cpu_waits());
+            waits.extend(threads.map(|(thread, waited)| ((node, thread), waited)));
+        }
+        waits
+    }
+
     fn record(&self, table: &mut NodeTable, id: NodeId, state: NodeState) {
         if !table.is_closed {
             self.recorder.node(id, table.node(id).incarnation, state, "");
@@ -266,6 +287,7 @@ impl Supervisor {
             Lifecycle::Up(_) => return Ok(()),
             Lifecycle::Down { .. } | Lifecycle::Removed => Incarnation(node.incarnation.0 + 1),
         };
+        node.log_start = log_size(&self.layout.log(id));
         let program = self.launcher.start(node, incarnation)?;
         let pid = program.pid();
         self.harness

@@ -33,6 +33,9 @@ pub(crate) struct TimeoutsTable {
     /// Time within which the system must serve again after the last fault. `--liveness-bound` overrides it. It also
     /// limits the wait for replicas to converge and for a queue to redeliver. Default: 15 seconds.
     recovery: Option<Spanned<String>>,
+    /// Time within which the system must acknowledge writes again while only a minority of its nodes is faulty.
+    /// `--max-outage` overrides it. Default: not checked.
+    outage: Option<Spanned<String>>,
 }
 
 /// The time limits of a system.
@@ -55,6 +58,8 @@ pub struct Timeouts {
     pub operation: Option<Duration>,
     /// Time within which the system must serve again after the last fault, if the file sets one.
     pub recovery: Option<Duration>,
+    /// The longest outage under a fault on a minority, if the file sets one.
+    pub outage: Option<Duration>,
 }
 
 impl Default for Timeouts {
@@ -68,6 +73,7 @@ impl Default for Timeouts {
             client: Duration::from_secs(30),
             operation: None,
             recovery: None,
+            outage: None,
         }
     }
 }
@@ -84,6 +90,7 @@ impl TimeoutsTable {
             client: duration(self.client)?.unwrap_or(default.client),
             operation: duration(self.operation)?,
             recovery: duration(self.recovery)?,
+            outage: duration(self.outage)?,
         })
     }
 }

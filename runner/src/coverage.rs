@@ -1,0 +1,330 @@
+//! The account of a run's coverage: what was requested, what was available, and what happened.
+//!
+//! Each [`Aspect`] is a coverage property with the same id, so reports and campaigns need no other record of it:
+//!
+//! | The aspect was | Outcome | Effect |
+//! |---|---|---|
+//! | exercised | holds | |
+//! | requested in a flag or a file, and unavailable or never exercised | violated | The run exits 3. |
+//! | only a default, or accepted with `--allow-untested` | not exercised | The headline of a pass names it. |
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use itertools::Itertools as _;
+use tribunal_history::report::{FaultSummary, LeaderSpan};
+use tribunal_history::text::listed;
+use tribunal_history::{Fault, FaultKind, Outcome, Property, PropertyClass, Schedule, Select, Step};
+
+use crate::backend::{DiskModel, Leadership};
+use crate::spec::{FaultRequest, OptionalRequest, RunSpec};
+use crate::verdict::{counted, coverage};
+
+/// Largest number of untested faults that a headline names one by one.
+const NAMED_MAX: usize = 3;
+
+/// A part of a test that a run can leave untested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Aspect {
+    /// The machine cannot provide the volatile disk of the system file
+    VolatileDisk,
+    /// No node on a volatile disk was killed after an acknowledged write
+    PowerFailure,
+    /// A fault that you named never took effect
+    Faults,
+    /// A trigger never fired
+    Triggers,
+    /// Fewer than half of the crash points were tried
+    CrashPoints,
+    /// The leader never changed
+    LeaderChange,
+    /// No fault on a minority lasted as long as --max-outage
+    MinorityFault,
+    /// Values are missing from a queue, but indeterminate dequeues may have taken them
+    LostWrites,
+    /// Only `--network auto` can do without it, which never fails a run.
+    #[value(skip)]
+    PrivateNetwork,
+}
+
+impl Aspect {
+    /// Returns the id and the title of the property, and the words for the aspect in a headline.
+    fn texts(self) -> [&'static str; 3] {
+        match self {
+            Self::VolatileDisk => ["volatile-disk", "The volatile disk was available", "the volatile disk"],
+            Self::PowerFailure => ["power-failure", "Power failures", "power failures"],
+            Self::Faults => ["faults", "Every fault was tested", "some faults"],
+            Self::Triggers => ["triggers", "Triggers fired", "some triggers"],
+            Self::CrashPoints => ["crash-points", "Crash points tried", "some crash points"],
+            Self::LeaderChange => ["leader-change", "Leadership changed", "leader changes"],
+            Self::MinorityFault => [
+                "minority-fault",
+                "A minority was faulty for long enough",
+                "availability",
+            ],
+            Self::LostWrites => ["lost-writes", "Lost values could be detected", "lost writes"],
+            Self::PrivateNetwork => [
+                "private-network",
+                "The private network was available",
+                "the private network",
+            ],
+        }
+    }
+
+    /// Returns the id of the property, which is also the value of `--allow-untested`.
+    pub fn id(self) -> &'static str {
+        self.texts()[0]
+    }
+
+    fn of(property: &Property) -> Option<Self> {
+        let mut all = Self::value_variants().iter().copied().chain([Self::PrivateNetwork]);
+        all.find(|aspect| property.class == PropertyClass::Coverage && aspect.id() == property.id)
+    }
+
+    /// Creates the property of this aspect.
+    pub fn property(self, verdict: Outcome, detail: impl Into<String>) -> Property {
+        let [id, title, _] = self.texts();
+        coverage(id, title, verdict, detail.into())
+    }
+
+    /// Creates the property of this aspect for a run that did not exercise it.
+    pub fn untested(self, is_requested: bool, detail: impl Into<String>) -> Property {
+        self.property(if is_requested { Outcome::Fail } else { Outcome::Vacuous }, detail)
+    }
+}
+
+/// A run's description, and the events of it that decide its coverage.
+pub(crate) struct CoverageAccount<'a> {
+    pub spec: &'a RunSpec,
+    pub schedule: &'a Schedule,
+    pub faults: &'a [FaultSummary],
+    /// The kinds of the schedule that had no turn.
+    pub not_tried: &'a [FaultKind],
+    pub leaders: &'a [LeaderSpan],
+    /// The time of the first acknowledged write.
+    pub first_write_ns: Option<u64>,
+}
+
+impl CoverageAccount<'_> {
+    /// Returns the properties for the machine, the faults and the leader.
+    pub fn properties(&self) -> Vec<Property> {
+        let mut properties = unavailable(self.spec);
+        properties.extend(
+            [self.requested_faults(), self.leader_change(), self.power_failure()]
+                .into_iter()
+                .flatten(),
+        );
+        properties
+    }
+
+    /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
+    /// and everything that was not tested.
+    pub fn summary(&self, properties: &[Property]) -> String {
+        let effective = self.faults.iter().filter(|fault| fault.effective).count();
+        let changes = match self.leader_changes() {
+            0 => String::new(),
+            changes => format!(" and {}", counted(changes, "leader change")),
+        };
+        let faults = match self.untested_faults() {
+            names if names.len() > NAMED_MAX => format!("{} kinds of faults", names.len()),
+            names => names.into_iter().join(", "),
+        };
+        let untested = describe_untested(properties, &faults);
+        format!("under {}{changes}{untested}", counted(effective, "fault"))
+    }
+
+    fn has_taken_effect(&self, request: &FaultRequest) -> bool {
+        self.faults
+            .iter()
+            .any(|fault| fault.effective && request.includes(&fault.fault))
+    }
+
+    /// Returns the names of the faults that were unavailable or had no turn, and of the requests that had no effect.
+    fn untested_faults(&self) -> BTreeSet<&str> {
+        let unavailable = self
+            .spec
+            .unavailable
+            .iter()
+            .filter_map(|missing| match missing.request {
+                OptionalRequest::Fault(kind) => Some(kind),
+                _ => None,
+            });
+        let kinds = unavailable.chain(self.not_tried.iter().copied());
+        let has_started = |name: &str| {
+            let mut started = self.faults.iter();
+            started.any(|fault| matches!(&fault.fault, Fault::Recorded { name: own } if own == name))
+        };
+        let custom = self.spec.nemesis.custom.iter().filter(|name| !has_started(name));
+        let missed = self
+            .spec
+            .requested
+            .faults
+            .iter()
+            .filter(|request| !self.has_taken_effect(request));
+        let names = custom.chain(missed.map(|request| &request.name)).map(String::as_str);
+        names.chain(kinds.map(|kind| kind.name())).collect()
+    }
+
+    fn requested_faults(&self) -> Option<Property> {
+        let (requests, untested) = (&self.spec.requested.faults, self.untested_faults());
+        let applicable = crate::schedule::plan(self.spec).applicable();
+        let missed = requests.iter().filter(|request| !self.has_taken_effect(request));
+        let by_reason = missed.map(|request| {
+            let reason = if self.faults.iter().any(|fault| request.includes(&fault.fault)) {
+                "had no effect; raise --time-limit, or see the reason among the faults of the report"
+            } else if !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable) {
+                "cannot be injected into this cluster; raise --nodes"
+            } else {
+                "had no turn; raise --time-limit"
+            };
+            (reason, &request.name)
+        });
+        let by_reason = by_reason.sorted().collect_vec();
+        let mut missed = by_reason.chunk_by(|one, other| one.0 == other.0).map(|group| {
+            let names = listed(group.iter().map(|(_, name)| name));
+            format!("{names} {}", group[0].0)
+        });
+        Some(if !by_reason.is_empty() {
+            Aspect::Faults.untested(true, missed.join("; "))
+        } else if !untested.is_empty() {
+            let unavailable = self.spec.unavailable.iter();
+            let mut reasons = unavailable.filter(|missing| matches!(missing.request, OptionalRequest::Fault(_)));
+            let example = reasons
+                .next()
+                .map_or_else(String::new, |missing| format!(" ({missing})"));
+            let detail = format!("the run had no time or no support for {}{example}", listed(untested));
+            Aspect::Faults.untested(false, detail)
+        } else if self.faults.is_empty() {
+            return None;
+        } else {
+            Aspect::Faults.property(Outcome::Pass, "no fault was left out")
+        })
+    }
+
+    fn leader_changes(&self) -> usize {
+        // Without terms, a primary that restarts is seen as a new leader, but nothing was elected.
+        let has_terms = self.spec.system.leadership == Leadership::Elected;
+        let pairs = self.leaders.windows(2);
+        pairs.filter(|pair| has_terms || pair[0].node != pair[1].node).count()
+    }
+
+    /// A change is required if a fault was long enough to depose a leader. A leader that only receives nothing may go
+    /// on leading, since its followers still receive its heartbeats.
+    fn leader_change(&self) -> Option<Property> {
+        let (cluster, aspect) = (&self.spec.cluster, Aspect::LeaderChange);
+        let is_deposing = |step: &Step| {
+            let is_aimed = !matches!(step.fault.select(), Select::Nodes { .. });
+            let is_long = Duration::from_millis(step.duration_ms) > cluster.election_timeout * 4;
+            let disables = matches!(
+                step.fault.kind(),
+                FaultKind::Kill | FaultKind::Crash | FaultKind::Pause | FaultKind::Isolate | FaultKind::IsolateOutbound
+            );
+            is_aimed && is_long && disables && cluster.nodes > 1
+        };
+        Some(match (self.leader_changes(), self.spec.system.leadership) {
+            (_, Leadership::Ignored | Leadership::Unknown) => return None,
+            // Faults were aimed at a leader that was never known.
+            (0, Leadership::Named) if self.leaders.is_empty() => aspect.untested(
+                !self.faults.is_empty(),
+                "`leader` never named a node; run `doctor` on the system file",
+            ),
+            // The system decides when another leader takes over, so a change is not required.
+            (0, Leadership::Named) => aspect.untested(false, "the leader never changed"),
+            (0, _) if self.schedule.steps.iter().any(is_deposing) => {
+                aspect.untested(true, "the leader never changed, so elections were not tested")
+            }
+            (0, _) => aspect.untested(false, "no fault affected the leader for long enough"),
+            (changes, _) => aspect.property(Outcome::Pass, format!("{} observed", counted(changes, "change"))),
+        })
+    }
+
+    /// A kill tests durability only if it loses unsynced writes, and there was an acknowledged write to lose.
+    fn power_failure(&self) -> Option<Property> {
+        let is_kill =
+            |fault: &&FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
+        let kills = self.faults.iter().filter(is_kill).collect_vec();
+        let is_after_write = |kill: &&&FaultSummary| self.first_write_ns.is_some_and(|ns| ns < kill.start_ns);
+        let count = kills.iter().filter(is_after_write).count();
+        let (disk, kinds) = (self.spec.disk(), &self.spec.nemesis.kinds);
+        let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
+        let why = match disk {
+            DiskModel::Simulated | DiskModel::Unused => return None,
+            // That has a property of its own.
+            _ if self.spec.lacks(OptionalRequest::VolatileDisk) => return None,
+            _ if !is_planned => "no node was killed",
+            DiskModel::Unknown => "unless your kill command also drops unsynced writes",
+            DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
+            _ if kills.is_empty() => "no node was killed; raise --time-limit",
+            _ if count == 0 => "no write was acknowledged before the last kill; kill later, or raise --time-limit",
+            DiskModel::Volatile | DiskModel::VolatileFileSystem => {
+                let detail = format!("{} after an acknowledged write", counted(count, "kill"));
+                return Some(Aspect::PowerFailure.property(Outcome::Pass, detail));
+            }
+        };
+        // Few runs have time for all kinds of faults, and the disk serves its purpose with its own faults too.
+        let has_disk_fault = self
+            .faults
+            .iter()
+            .any(|fault| fault.effective && fault.kind.group() == "disk");
+        let is_needed = !kills.is_empty() || is_planned && !has_disk_fault;
+        let is_requested = self.spec.requested.has_volatile_disk && is_needed && disk.loses_unsynced_writes();
+        Some(Aspect::PowerFailure.untested(is_requested, format!("durability was not tested: {why}")))
+    }
+}
+
+/// Returns the properties for the disk and the network that a run does without. They are known before it starts.
+pub(crate) fn unavailable(spec: &RunSpec) -> Vec<Property> {
+    let nemesis = &spec.nemesis;
+    // Without kills, the two disks behave alike.
+    let may_kill =
+        nemesis.kinds.contains(&FaultKind::Kill) || !nemesis.custom.is_empty() || !nemesis.triggers.is_empty();
+    let properties = spec.unavailable.iter().filter_map(|missing| match missing.request {
+        OptionalRequest::PrivateNetwork => Some(Aspect::PrivateNetwork.untested(false, &missing.reason)),
+        OptionalRequest::VolatileDisk => {
+            let detail = format!(
+                "the system file asks for a volatile disk, which is unavailable: {}",
+                missing.reason
+            );
+            Some(Aspect::VolatileDisk.untested(may_kill, detail))
+        }
+        // These are part of the properties for crash points and faults.
+        OptionalRequest::FileEvents | OptionalRequest::Fault(_) => None,
+    });
+    properties.collect()
+}
+
+/// Accepts the failures of the `allowed` aspects, and says of the others how they can be accepted.
+pub(crate) fn allow(allowed: &[Aspect], properties: &mut [Property]) {
+    for property in properties
+        .iter_mut()
+        .filter(|property| property.verdict == Outcome::Fail)
+    {
+        match Aspect::of(property) {
+            Some(aspect) if allowed.contains(&aspect) => property.verdict = Outcome::Vacuous,
+            Some(_) => property.detail += &format!(" (to accept this, use --allow-untested {})", property.id),
+            None => {}
+        }
+    }
+}
+
+/// Returns the end of a headline that names the aspects which were not exercised; empty if all were. `faults` replaces
+/// the general words for untested faults, unless it is empty.
+pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Property>, faults: &str) -> String {
+    let untested = properties
+        .into_iter()
+        .filter(|property| property.verdict == Outcome::Vacuous);
+    let aspects: BTreeSet<Aspect> = untested.filter_map(Aspect::of).collect();
+    let mut words = aspects.iter().map(|aspect| match aspect {
+        Aspect::Faults if !faults.is_empty() => faults,
+        _ => aspect.texts()[2],
+    });
+    match aspects.is_empty() {
+        true => String::new(),
+        false => format!("; not tested: {}", words.join(", ")),
+    }
+}

@@ -1,0 +1,226 @@
+//! A pass is earned, and a failure names its cause. The store is the toy, started by `verdicts/node.py`.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tribunal_history::{Outcome, Property, Record as _, Report};
+use tribunal_world_process::try_own_disks;
+
+use crate::network::has_private_network;
+use crate::support::{program, skip};
+
+/// A light workload, which passes however slow the machine is.
+const RUN: &str = "run --system store.toml --seed 1 --concurrency 2 --rate 40 --min-ok 0 --no-sensitivity";
+
+struct Store(tempfile::TempDir);
+
+impl Store {
+    /// Returns `None` if Python is not installed. `keys` are further lines of the system file, and `step` is the only
+    /// fault in `fault.toml`.
+    fn new(mode: &str, nodes: u16, keys: &str, step: &str) -> Option<Self> {
+        if Command::new("python3").arg("--version").output().is_err() {
+            skip("there is no python3");
+            return None;
+        }
+        let file = format!(
+            "node.count = {nodes}\nnode.command = 'python3 -S node.py {mode} {{name}} {{data}} {{client}} {{peer}} {{n1}}'\n\
+             client.command = 'python3 -S client.py {{client}}'\nclient.functions.register = ['read', 'write']\n{keys}"
+        );
+        let directory = tempfile::tempdir().expect("a directory");
+        for (name, text) in [
+            ("store.toml", file.as_str()),
+            ("fault.toml", &format!("rest = '1h'\nsteps = [{{ {step} }}]\n")),
+            ("node.py", include_str!("verdicts/node.py")),
+            ("server.py", include_str!("toy/server.py")),
+            ("client.py", include_str!("toy/client.py")),
+        ] {
+            fs::write(directory.path().join(name), text).expect("written");
+        }
+        Some(Self(directory))
+    }
+
+    fn tribunal(&self, arguments: &str) -> (i32, String) {
+        output(Command::new(program()).args(arguments.split(' ')), self.0.path())
+    }
+
+    fn report(&self) -> Report {
+        Report::load(&self.0.path().join("runs/run/latest/report.json")).expect("a report")
+    }
+
+    fn property(&self, id: &str) -> Property {
+        let mut properties = self.report().properties.into_iter();
+        properties.find(|property| property.id == id).expect(id)
+    }
+}
+
+fn output(command: &mut Command, directory: &Path) -> (i32, String) {
+    let output = command.current_dir(directory).output().expect("it runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().expect("an exit code"), text)
+}
+
+/// Returns a command that runs its arguments in a new namespace of this kind.
+fn unshare(kind: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command
+        .args((!nix::unistd::geteuid().is_root()).then_some("-Ur"))
+        .arg(kind);
+    command
+}
+
+fn has_fuse() -> bool {
+    try_own_disks(Path::new(program()))
+        .inspect_err(|reason| skip(reason))
+        .is_ok()
+}
+
+#[test]
+fn without_fuse_a_volatile_disk_fails_a_campaign_and_doctor_unless_that_is_accepted() {
+    let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
+    let Some(store) = Store::new("correct", 1, "node.disk = 'volatile'\ntimeouts.recovery = '60s'", step) else {
+        return;
+    };
+    if !has_fuse() {
+        return;
+    }
+    let without_fuse = |arguments: &str| {
+        let mut command = unshare("-m");
+        command.args([
+            "sh",
+            "-ec",
+            "mount --bind /dev/null /dev/fuse; exec \"$@\"",
+            "sh",
+            program(),
+        ]);
+        output(command.args(arguments.split(' ')), store.0.path())
+    };
+    let runs = "[[runs]]\nsystem = 'store.toml'\nfaults = 'fault.toml'\ntime-limit = '4s'\nrate = 40\nmin-ok = 0\n\
+                op-timeout = '10s'\nno-sensitivity = true\n";
+    for (name, more, expected, sentence) in [
+        ("strict", "", 3, "volatile disk, which is unavailable"),
+        (
+            "lenient",
+            "allow-untested = 'volatile-disk'",
+            0,
+            "not tested: the volatile disk",
+        ),
+    ] {
+        fs::write(store.0.path().join("campaign.toml"), format!("{runs}{more}")).expect("written");
+        let (code, text) = without_fuse(&format!("campaign campaign.toml --out {name}"));
+        let summary = fs::read_to_string(store.0.path().join(name).join("summary.md")).expect(&text);
+        assert!(
+            code == expected && text.contains(sentence) && summary.contains(sentence),
+            "{text}"
+        );
+    }
+    let (code, text) = without_fuse("doctor store.toml --op-timeout 5s");
+    assert!(
+        code == 3 && text.contains("volatile disk, which is unavailable"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_power_failure_before_the_first_acknowledged_write_tests_nothing() {
+    let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
+    let Some(store) = Store::new("hangs-at-first", 1, "node.disk = 'volatile'", step).filter(|_| has_fuse()) else {
+        return;
+    };
+    let (code, text) = store.tribunal(&format!(
+        "{RUN} --nemesis fault.toml --time-limit 4s --liveness-bound 60s"
+    ));
+    let property = store.property("power-failure");
+    assert!(code == 3 && property.verdict == Outcome::Fail, "{text}");
+    assert!(property.detail.contains("no write was acknowledged before"), "{text}");
+}
+
+#[test]
+fn doctor_does_not_pass_if_its_cluster_cannot_start() {
+    if has_private_network() {
+        // The loopback device of a new network namespace is down.
+        let directory = tempfile::tempdir().expect("a directory");
+        let (code, text) = output(unshare("-n").args([program(), "doctor"]), directory.path());
+        assert!(
+            code == 4 && text.contains("could not be started") && !text.contains("PASS"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn doctor_waits_for_a_restart_as_long_as_the_system_file_allows() {
+    let Some(store) = Store::new("slow-restart", 1, "timeouts.recovery = '60s'", "") else {
+        return;
+    };
+    let (code, text) = store.tribunal("doctor store.toml --op-timeout 3s");
+    assert!(code == 0 && text.contains("after all nodes were killed"), "{text}");
+}
+
+#[test]
+fn a_failing_setup_shows_its_error_while_it_is_retried() {
+    let Some(store) = Store::new("correct", 1, "setup = '@client'\ntimeouts.start = '2m'", "") else {
+        return;
+    };
+    let denial = "    if body[\"type\"] == \"setup\":\n        return {\"type\": \"error\", \"code\": 14, \"text\": \"denied\"}\n";
+    let init = "    if body[\"type\"] == \"init\":\n";
+    let client = include_str!("toy/client.py").replacen(init, &format!("{denial}{init}"), 1);
+    fs::write(store.0.path().join("client.py"), client).expect("written");
+    let mut doctor = Command::new(program());
+    doctor.args(["doctor", "store.toml"]).current_dir(store.0.path());
+    let mut doctor = doctor.stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(doctor.stdout.take().expect("a pipe"))
+        .lines()
+        .map_while(Result::ok);
+    let notice = lines.find(|line| line.contains("denied")).unwrap_or_default();
+    kill(Pid::from_raw(doctor.id().cast_signed()), Signal::SIGINT).expect("signaled");
+    assert_eq!(
+        doctor.wait().expect("it exits").code(),
+        Some(130),
+        "it was still retrying"
+    );
+    assert!(notice.contains("waiting for `setup` on n1"), "{notice}");
+}
+
+#[test]
+fn a_node_that_cannot_restart_is_the_headline_and_ends_a_run_that_fails_fast() {
+    let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
+    let Some(store) = Store::new("cannot-reopen", 1, "", step) else {
+        return;
+    };
+    let (code, text) = store.tribunal(&format!("{RUN} --nemesis fault.toml --time-limit 2m --fail-fast"));
+    let headline = store.report().verdict.headline;
+    assert_eq!(code, 1, "{text}");
+    assert!(headline.starts_with("n1 exited unexpectedly after a restart"), "{text}");
+    assert!(headline.ends_with("ValueError: torn record"), "{text}");
+    assert_eq!(store.property("progress-after-heal").verdict, Outcome::Vacuous);
+}
+
+#[test]
+fn a_node_that_gets_no_cpu_makes_a_failed_recovery_inconclusive() {
+    let Some(store) = Store::new("starved", 1, "", "") else {
+        return;
+    };
+    let (code, text) = store.tribunal(&format!("{RUN} --nemesis none --time-limit 1s --liveness-bound 4s"));
+    let headline = store.report().verdict.headline;
+    let names_load = headline.contains("n1 waited for a CPU") || headline.contains("Tribunal itself was stalled");
+    assert!(code == 2 && names_load, "{text}");
+}
+
+#[test]
+fn a_store_that_cannot_fail_over_exceeds_the_longest_allowed_outage() {
+    let step = "fault = 'pause', target = 'n1', at = '0s', for = '8s'";
+    let Some(store) = Store::new("correct", 3, "timeouts = { outage = '1s', recovery = '60s' }", step) else {
+        return;
+    };
+    let (code, text) = store.tribunal(&format!("{RUN} --nemesis fault.toml --time-limit 11s"));
+    let property = store.property("max-outage");
+    let is_overloaded = property.detail.contains("overloaded");
+    assert_eq!(code, if is_overloaded { 2 } else { 1 }, "{text}");
+    assert!(property.detail.contains("during pause n1"), "{text}");
+    assert!(store.property("longest-outage").detail.contains("during pause n1"));
+}

@@ -1,0 +1,29 @@
+"""node.py MODE NAME DATA ARGUMENTS: starts the toy server, after the misbehavior that MODE names."""
+
+import os
+import runpy
+import sys
+import time
+
+mode, name, data = sys.argv[1:4]
+marker = f"started-{name}"
+is_restart = os.path.exists(marker)
+open(marker, "w").close()
+
+if mode == "slow-restart" and is_restart:
+    time.sleep(16)
+elif mode == "cannot-reopen" and is_restart:
+    raise ValueError("torn record")
+elif mode == "hangs-at-first" and not is_restart:
+    os.fsync = lambda _: time.sleep(3600)  # type: ignore[assignment]
+elif mode == "starved":
+    # Four processes share one CPU, so each waits for at least three quarters of the time on any machine.
+    os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
+    for _ in range(4):
+        if os.fork() == 0:
+            os.nice(19)
+            while True:
+                pass
+
+sys.argv = ["server.py", "register", "read-only" if mode == "starved" else "none", name, *sys.argv[4:], data]
+runpy.run_path("server.py")

@@ -1,0 +1,90 @@
+//! Finds the cause of a crash in a node's log.
+
+/// Number of lines after an exception, apart from stack frames, within which it can still be the cause. Servers on the
+/// JVM log their whole shutdown after it.
+const LINES_AFTER_MAX: usize = 100;
+
+/// Maximum number of characters of a line.
+const LINE_MAX: usize = 300;
+
+/// Returns the last exception or panic of Go, Java, Python or Rust in a log, or else its last line. A server may have
+/// survived an exception, so the last line is added if other messages follow it.
+pub(super) fn crash_cause(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    let last = clip(lines.last().unwrap_or(&""));
+    let found = (0..lines.len()).rev().find_map(|index| exception(&lines[index..]));
+    let Some((exception, rest)) = found else { return last };
+    let later = rest.iter().enumerate().filter(|(index, _)| !is_frame(&rest[*index..]));
+    match later.count() {
+        0 => exception,
+        1..=LINES_AFTER_MAX => format!("{exception}; its last line: {last}"),
+        _ => last,
+    }
+}
+
+/// Returns the message of the exception or panic that begins at the first of `lines`, and the lines after that message.
+fn exception<'a>(lines: &'a [&'a str]) -> Option<(String, &'a [&'a str])> {
+    let (first, rest) = lines.split_first()?;
+    if first.starts_with("panic: ") || first.starts_with("fatal error: ") {
+        Some((clip(first), rest))
+    } else if first.starts_with("Traceback (most recent call last)") {
+        let index = rest.iter().position(|line| !is_indented(line))?;
+        Some((clip(rest[index]), &rest[index + 1..]))
+    } else if first.starts_with("thread '") && first.contains(" panicked at ") {
+        // Since Rust 1.73, the message has a line of its own.
+        Some(match rest.split_first().filter(|_| first.ends_with(':')) {
+            Some((message, rest)) => (clip(&format!("{first} {message}")), rest),
+            None => (clip(first), rest),
+        })
+    } else {
+        // The last exception of a Java trace is its root cause.
+        let is_java = !is_indented(first) && rest.first()?.starts_with("\tat ");
+        is_java.then(|| (clip(first.trim_start_matches("Caused by: ")), rest))
+    }
+}
+
+/// Returns true if the first of `lines` is part of a stack trace. Go prints a function, and indents its file below it.
+fn is_frame(lines: &[&str]) -> bool {
+    const MARKS: [&str; 5] = ["goroutine ", "[signal ", "exit status ", "note: ", "stack backtrace:"];
+    lines.iter().take(2).any(|line| is_indented(line)) || MARKS.iter().any(|mark| lines[0].starts_with(mark))
+}
+
+fn is_indented(line: &str) -> bool {
+    line.starts_with([' ', '\t'])
+}
+
+fn clip(line: &str) -> String {
+    line.trim().chars().take(LINE_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exception_or_panic_of_each_language_is_found() {
+        let go = "up\npanic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
+        let java = "ERROR Fatal\njava.lang.IllegalStateException: cannot load\n\tat a.B.c(B.java:1)\n\
+                    Caused by: java.io.IOException: bad CRC\n\tat a.B.d(B.java:2)\n\t... 3 more\nExiting JVM with code 1\n";
+        let python =
+            "Traceback (most recent call last):\n  File \"a.py\", line 1\n    load()\nValueError: torn record\n";
+        let rust = "thread 'main' (7) panicked at src/wal.rs:3:5:\nshort read\nnote: run with `RUST_BACKTRACE=1`\n";
+        for (log, expected) in [
+            (go.to_owned(), "panic: out of range"),
+            (
+                java.to_owned(),
+                "java.io.IOException: bad CRC; its last line: Exiting JVM with code 1",
+            ),
+            (python.to_owned(), "ValueError: torn record"),
+            (
+                rust.to_owned(),
+                "thread 'main' (7) panicked at src/wal.rs:3:5: short read",
+            ),
+            (format!("{python}{}disk full\n", "served\n".repeat(200)), "disk full"),
+            ("Traceback (most recent call last):\n  File".to_owned(), "File"),
+            (String::new(), ""),
+        ] {
+            assert_eq!(crash_cause(&log), expected);
+        }
+    }
+}
