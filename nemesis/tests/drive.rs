@@ -513,8 +513,8 @@ impl StoreObserver for SlowStore {
         }))
     }
 
-    fn has_acknowledged(&self, _since: Duration, _except: &[NodeId]) -> bool {
-        self.world.now().as_secs() >= self.serves_from
+    fn has_acknowledged(&self, _since: Duration, except: &[NodeId]) -> bool {
+        self.world.now().as_secs() >= self.serves_from && self.leader().is_some_and(|leader| !except.contains(&leader))
     }
 
     fn is_starting(&self) -> bool {

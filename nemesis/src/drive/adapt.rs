@@ -136,11 +136,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         // After one of each kind, holds may take a third of the run.
         let scheduled = self.now().saturating_sub(self.began);
         let has_time = !timing.held.contains(&kind) || timing.delay * 2 < scheduled;
-        // Clients may stay with a deposed leader, so their writes count only if the leader is unknown.
-        let has_failed_over = || match store.leader() {
-            Some(leader) => !nodes.contains(&leader),
-            None => store.has_acknowledged(started, &nodes),
-        };
+        // Either sign is enough. Clients may stay with a deposed leader, and an isolated one may keep naming itself.
+        let has_failed_over =
+            || store.leader().is_some_and(|leader| !nodes.contains(&leader)) || store.has_acknowledged(started, &nodes);
         if !can_fail_over || !has_time || has_failed_over() {
             return;
         }
