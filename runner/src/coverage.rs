@@ -234,7 +234,13 @@ impl CoverageAccount<'_> {
                 "`leader` never named a node; run `doctor` on the system file",
             ),
             // The system decides when another leader takes over, so a change is not required.
-            (0, Leadership::Named) => aspect.untested(false, "the leader never changed"),
+            (0, Leadership::Named) if self.schedule.steps.is_empty() || self.spec.nemesis.adaptive_timing.is_some() => {
+                aspect.untested(false, "the leader never changed")
+            }
+            (0, Leadership::Named) => aspect.untested(
+                false,
+                "the leader never changed; with --fault-timing adaptive, faults last until a failover",
+            ),
             (0, _) if self.schedule.steps.iter().any(is_deposing) => {
                 aspect.untested(true, "the leader never changed, so elections were not tested")
             }

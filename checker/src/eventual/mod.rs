@@ -21,7 +21,7 @@ use crate::consistency::Consistency;
 use crate::entries::read;
 use crate::explain::{Anomaly, draw};
 use crate::spec::erased::reader;
-use crate::spec::{Recorded, fields};
+use crate::spec::{ParseOperation, Recorded, fields};
 use crate::verdict::{CheckError, HistoryVerdict, Options, keys, only};
 
 /// The id and the title of the property.
@@ -110,7 +110,10 @@ pub(crate) fn unsettled_keys<R: Replicated>(operations: &[Operation]) -> usize {
 pub(crate) fn check<R: Replicated>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     only(&[Consistency::Invariant], R::NAME, options)?;
     let (operations, reader) = (pair(events)?, reader::<R::Object>());
-    read(reader, &operations)?;
+    read(reader, &operations).map_err(|error| ParseOperation {
+        specification: R::NAME,
+        ..error
+    })?;
     let phases = events.iter().filter_map(|event| match event {
         Event::Phase(event) => Some((event.phase, event.seq)),
         _ => None,
