@@ -51,7 +51,7 @@ lasting_files() {
   system "$volume" "command = '$server /data'" "env.UNUSED = '{data}'"
   survives kill
   system "$volume" "command = '$server /data'" "disk = 'volatile'"
-  survives kill
+  survives kill --allow-untested power-failure
   system '{}' "command = '$server /data'" "data_path = '/data'" "ready = 'test -e {data}/log'"
   survives kill
   # The rest of the image starts fresh, which shows that these runs notice a loss.
