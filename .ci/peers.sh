@@ -13,6 +13,7 @@ export PATH=$PATH:$NODE_PATH/.bin
 # Debian's package for each program.
 declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromium [python3]=python3 [go]=golang-go
   [openssl]=openssl [curl]=curl [setpriv]=util-linux [sshd]=openssh-server [ssh]=openssh-client [ip]=iproute2 [node]=nodejs [npm]=npm
+  [postgres]=postgresql [mariadbd]=mariadb-server
   [dockerd]=docker.io [podman]="podman runc netavark aardvark-dns")
 
 # Pinned, so that a new rule in a new release does not fail an unrelated change.
@@ -31,6 +32,8 @@ declare -A tests_that_need=(
   [go]="models:: work_in_go a_toy_in_go"
   [fuse]="ssh:: promises::a_kill_ promises::commands_ images:: process_world::disks:: triggers:: a_node_with_a_bad_disk on_a_disk_that_forgets"
   [tun]="ssh:: of_an_ordinary_user network::a_ network::the_ network::without_ network::link_ on_the_private_network"
+  [postgres]="sql::postgresql sql::every_workload"
+  [mariadbd]="sql::mariadb"
   [sshd]="ssh::"
   [docker-sandbox]="compose::under_docker"
   [podman-sandbox]="compose::under_podman"
@@ -45,6 +48,8 @@ has() {
     etcd-*) [ -x "$TRIBUNAL_PEERS/${1#etcd-}/etcd" ] ;;
     fuse) [ -c /dev/fuse ] && (exec 3<>/dev/fuse) && { unshare -m true || unshare -Urm true; } ;;
     tun) (exec 3<>/dev/net/tun) && { unshare -n true || unshare -Urn true; } ;;
+    postgres) compgen -G "/usr/lib/postgresql/*/bin/initdb" ;;
+    mariadbd) [ -x /usr/sbin/mariadbd ] && command -v mariadb-install-db ;;
     sshd) [ -x /usr/sbin/sshd ] && [ "$(id -u)" = 0 ] ;;
     *-sandbox) .ci/sandbox "${1%-sandbox}" true ;;
     histories) [ -d "${TRIBUNAL_HISTORIES:-}/knossos" ] ;;

@@ -273,6 +273,7 @@ fn lists_print_one_name_first_on_each_line() {
                 "etcd",
                 "etcd:VERSION",
                 "kine",
+                "mariadb",
                 "mongodb",
                 "nats",
                 "nats-synced",

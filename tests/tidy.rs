@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crates of the workspace that each crate may depend on, as drawn in `docs/internals/architecture.md`.
-const ARROWS: [(&str, &[&str]); 22] = [
+const ARROWS: [(&str, &[&str]); 23] = [
     ("testing", &[]),
     (
         "runner",
         &[
             "checker",
+            "clients",
             "env",
             "exploration",
             "history",
@@ -32,6 +33,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
         ],
     ),
     ("agent", &["disk", "switch"]),
+    ("clients", &["maelstrom"]),
     ("disk", &[]),
     ("switch", &[]),
     ("history", &[]),
@@ -65,6 +67,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
         "world-process",
         &[
             "agent",
+            "clients",
             "disk",
             "env",
             "history",
@@ -98,6 +101,7 @@ const REAL_WORLD: &[&str] = &[
     "worlds/process/agent/src/",
     "worlds/process/disk/src/",
     "worlds/process/switch/src/",
+    "clients/src/",
     "store/src/real/",
     "worlds/process/src/",
     "worlds/maelstrom/src/",

@@ -23,6 +23,9 @@ const PLANTED_BUG: &str = "planted-bug-caught";
 /// The measurement that a pass shows, since it is the only one that says how the faults affected clients.
 const LONGEST_OUTAGE: &str = "longest-outage";
 
+/// The property that names the server of a built-in client, and the promise that was checked.
+pub const SERVER_PROPERTY: &str = "server";
+
 /// How much the closing lines say.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -106,6 +109,8 @@ fn notable_properties(report: &Report) -> Vec<String> {
             false => line(property),
         })
         .collect();
+    let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
+    lines.extend(server.map(|server| format!("  server: {}", server.detail)));
     let mut unexercised: Vec<&Property> = with(&[Outcome::Vacuous]).collect();
     // What was not tested limits the meaning of a pass. After a failure it is only noise.
     if report.verdict.outcome == RunOutcome::Pass {

@@ -59,6 +59,14 @@ pub fn write_annotated(
             names.extend(TRACE_FILES.map(|name| format!("findings/{n}/{name}")));
         }
     }
+    for (index, finding) in report.findings.iter().enumerate() {
+        if let Some(script) = crate::statements::script(dir, finding) {
+            let directory = finding_dir(dir, index + 1);
+            named(&directory, fs::create_dir_all(&directory))?;
+            put(&directory.join(STATEMENTS_FILE), script.as_bytes())?;
+            names.push(format!("findings/{}/{STATEMENTS_FILE}", index + 1));
+        }
+    }
     for name in &names {
         if !report.files.contains(name) {
             report.files.push(name.clone());
@@ -172,6 +180,9 @@ const FINDING_FILES: [&str; 4] = ["finding.json", "minimal.jsonl", "timeline.svg
 /// The additional files of a finding with a trace.
 const TRACE_FILES: [&str; 2] = ["sequence.json", "sequence.svg"];
 
+/// The additional file of a finding whose client recorded its statements.
+const STATEMENTS_FILE: &str = "statements.sql";
+
 fn finding_dir(dir: &Path, n: usize) -> PathBuf {
     dir.join("findings").join(n.to_string())
 }
@@ -194,7 +205,7 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
         if !dir.join("finding.json").exists() {
             break;
         }
-        for name in FINDING_FILES.into_iter().chain(TRACE_FILES) {
+        for name in FINDING_FILES.into_iter().chain(TRACE_FILES).chain([STATEMENTS_FILE]) {
             match fs::remove_file(dir.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tribunal_checker::Options;
+use tribunal_checker::{Consistency, Options};
 use tribunal_history::{Event, Outcome, Phase, jsonl};
 
 /// Shortest interval between two checks.
@@ -42,8 +42,9 @@ impl PeriodicCheck {
         }
     }
 
-    /// Starts a check if one is due, and returns a description of the violation if the last one found any.
-    pub(crate) fn poll(&mut self, elapsed: Duration) -> Option<String> {
+    /// Starts a check if one is due, and returns a description of the violation if the last one found any. The model
+    /// is passed each time, because a server may reveal it only after the run has started.
+    pub(crate) fn poll(&mut self, elapsed: Duration, consistency: Option<Consistency>) -> Option<String> {
         let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
         if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
             self.due = elapsed + interval;
@@ -53,6 +54,7 @@ impl PeriodicCheck {
             let (history, specification) = (self.history.clone(), self.specification.clone());
             let options = Options {
                 time: Some(interval),
+                consistency,
                 ..self.options.clone()
             };
             // The check at the end reports a history that cannot be read.

@@ -40,7 +40,10 @@ pub(super) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), R
         started: spec.record.started.clone(),
         tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
         tribunal_sha256: String::new(),
-        system: spec.record.flags.get("system").cloned().unwrap_or_default(),
+        system: ["system", "url"]
+            .iter()
+            .find_map(|flag| spec.record.flags.get(*flag).cloned())
+            .unwrap_or_default(),
         system_version: spec.system.title.clone(),
         system_sha256: None,
         host: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),

@@ -13,6 +13,7 @@ mod backend;
 #[doc(hidden)]
 pub mod bench;
 mod builder;
+mod built_in;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub mod campaigns;
@@ -38,6 +39,8 @@ mod files;
 mod headline;
 #[doc(hidden)]
 pub mod holdings;
+#[doc(hidden)]
+pub mod isolation;
 mod liveness;
 mod load;
 mod model;

@@ -50,6 +50,8 @@ struct RecordingState {
     count: u64,
     /// The client of each process, by the process's number. The first processes have the number of their client.
     clients: Vec<u32>,
+    /// The last invocation of each client.
+    invocations: BTreeMap<u32, Seq>,
     writer: Option<Writer<BufWriter<File>>>,
     counts: Counts,
     closed: bool,
@@ -162,6 +164,11 @@ impl Recorder {
         self.lock().clients.clone()
     }
 
+    /// Returns the number of a client's last invocation.
+    pub(crate) fn last_invocation(&self, client: u32) -> Option<Seq> {
+        self.lock().invocations.get(&client).copied()
+    }
+
     /// Records that the run enters a phase.
     pub fn phase(&self, phase: Phase) {
         self.add(|seq, time_ns, _| Event::Phase(PhaseEvent { seq, time_ns, phase }));
@@ -268,6 +275,9 @@ impl Recorder {
         state.count += 1;
         let time_ns = nanos(self.elapsed());
         let event = event(seq, time_ns, &mut state.counts);
+        if let Event::Invoke(_) = event {
+            state.invocations.insert(self.client, seq);
+        }
         state.events.push(event);
     }
 

@@ -31,6 +31,7 @@ impl Default for Registry {
         for workload in tribunal_workload::Workload::ALL {
             registry.add_workload(workload);
         }
+        registry.add_workload(tribunal_workload::RwRegister::default());
         for specification in tribunal_checker::specifications() {
             registry.add_check(*specification);
         }

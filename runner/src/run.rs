@@ -17,6 +17,7 @@ use tribunal_world_process::logs::LogCapture;
 use tribunal_world_process::{Harness, LOG_FILE, ToolEnv, ToolRuntime};
 
 use crate::backend::ActiveRun;
+use crate::built_in::ActiveClient;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub use crate::compat::run;
@@ -75,6 +76,7 @@ async fn run_test(
         }
     });
     let load = MachineLoad::default();
+    let built_in = ActiveClient::of(spec, dir.path(), &recorder);
     let run = ActiveRun {
         spec,
         env: &env,
@@ -83,12 +85,16 @@ async fn run_test(
         recorder: &recorder,
         logs: &logs.feed(),
         load: &load,
+        built_in: built_in.as_ref(),
         stop: &stop,
         progress,
     };
 
-    let ((mut seen, measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
+    let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
+    if let Some(client) = &built_in {
+        measured.extend(client.finish(&mut seen).await);
+    }
     seen.add_harness_errors(harness.errors());
     seen.stall_max = stall_max;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
@@ -100,6 +106,7 @@ async fn run_test(
     digests.end()?;
     // What a backend measures about itself is reported like the result of a check.
     let mut test = test.clone();
+    test.spec.checks.options.consistency = run.consistency();
     let measured = measured.into_iter().map(|property| Arc::new(property) as _);
     test.spec.checks.history.extend(measured);
     let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;
@@ -189,7 +196,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
             }
         }
         let periodic = periodic.as_mut().filter(|_| !run.stop.load(Ordering::SeqCst));
-        if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed())) {
+        if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency())) {
             progress.notice(&format!("VIOLATED: {violation}"));
             stop();
         }

@@ -58,7 +58,9 @@ impl Test {
             selection,
             extensions,
             seed,
-            argv: std::env::args().collect(),
+            argv: std::env::args()
+                .map(|word| tribunal_clients::without_secrets(&word))
+                .collect(),
             started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         };
         let mut spec = resolve(request, capabilities, &registry)?;

@@ -177,8 +177,17 @@ fn execute() -> Exit {
         Ok(cli) => cli,
         Err(error) => {
             // Outside a terminal, a CI service may obey commands in the rejected arguments. `say!` masks them.
-            if error.use_stderr() && !std::io::stderr().is_terminal() {
-                say!("{}", error.render().to_string().trim_end());
+            let rendered = error.render().to_string();
+            // A rejected argument may also be a URL with a password.
+            let words = rendered
+                .split('\'')
+                .map(|quoted| match quoted.contains("://") && !quoted.contains('\n') {
+                    true => tribunal_runner::settings::without_secrets(quoted),
+                    false => quoted.to_owned(),
+                });
+            let masked = words.collect::<Vec<_>>().join("'");
+            if error.use_stderr() && (masked != rendered || !std::io::stderr().is_terminal()) {
+                say!("{}", masked.trim_end());
             } else {
                 let _ = error.print();
             }

@@ -106,7 +106,8 @@ impl RerunCommand {
                     let system = format!("{prefix}{}", value.trim_start_matches(prefix));
                     System::names_program(&system).then(|| format!("--{flag}={value}"))
                 });
-            let untrusted: Vec<String> = programs.collect();
+            let urls = manifest.config.get("url").into_iter().flat_map(|urls| urls.lines());
+            let untrusted: Vec<String> = programs.chain(urls.map(|url| format!("--url={url}"))).collect();
             let words = ["run", "--from", path].map(str::to_owned).into_iter();
             return recipe(RunKind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
         }
@@ -128,13 +129,19 @@ impl RerunCommand {
             if self.kind != RunKind::Processes && self.words[0] != "quorum" {
                 bail!("--system does not apply to `{} {}`", program(), self.words[0]);
             }
-            self.words = without_flags(&self.words, &["--system"]);
-            self.untrusted.retain(|flag| !flag.starts_with("--system="));
+            self.words = without_flags(&self.words, &["--system", "--url"]);
+            self.untrusted
+                .retain(|flag| !flag.starts_with("--system=") && !flag.starts_with("--url="));
             flags.push(format!("--system={system}"));
         }
         if !args.trust && !args.dry_run && !self.untrusted.is_empty() {
             let flags = self.untrusted.iter().map(|flag| shell_word(flag)).join(" ");
-            bail!("it would use {flags}, which can start a program; if you trust this directory, add --trust");
+            let risk = if flags.contains("--url=") {
+                "gets your credentials"
+            } else {
+                "can start a program"
+            };
+            bail!("it would use {flags}, which {risk}; if you trust this directory, add --trust");
         }
         match (self.kind, args.repeat) {
             (_, None) => {}

@@ -29,6 +29,7 @@ mod promises;
 mod received;
 mod requests;
 mod simulation_world;
+mod sql;
 mod ssh;
 #[path = "../support.rs"]
 mod support;

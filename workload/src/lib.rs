@@ -39,6 +39,7 @@ pub mod register;
 #[doc(hidden)]
 pub mod requests;
 mod rpc;
+mod rw_register;
 mod session;
 #[doc(hidden)]
 pub mod watch;
@@ -65,6 +66,8 @@ pub use recorder::{Completion, Recorder, Reply};
 pub use register::{Mix, Register, RegisterSettings};
 #[doc(hidden)]
 pub use requests::Requests;
+#[doc(hidden)]
+pub use rw_register::RwRegister;
 #[doc(hidden)]
 pub use session::{Counts, Settings, Worker};
 #[doc(hidden)]

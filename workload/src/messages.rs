@@ -22,6 +22,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -153,6 +155,8 @@ pub struct Messages {
     settings: MessageSettings,
     /// The number of the list that has replaced each of the first ones.
     lists: BTreeMap<u64, u64>,
+    /// For transactions on registers, the number of writes of all clients, which decides when they move to fresh keys.
+    register_writes: Option<Arc<AtomicU64>>,
     /// The total of the accounts in this client's first read.
     opening_total: Option<i64>,
     values: UniqueValues,
@@ -176,6 +180,7 @@ impl Messages {
             workload,
             settings,
             lists: BTreeMap::new(),
+            register_writes: None,
             opening_total: None,
             values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
@@ -207,11 +212,20 @@ impl Messages {
         self.on_object("ack", Value::map([("value", value.clone())]), body)
     }
 
+    /// Makes the transactions of `append` write registers instead.
+    pub(crate) fn on_registers(mut self, writes: Arc<AtomicU64>) -> Self {
+        self.register_writes = Some(writes);
+        self
+    }
+
     fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
         // Half of the accesses go to the first fifth of the keys, so that transactions conflict.
         let among = if rng.random_bool(0.5) { keys.div_ceil(5) } else { keys };
         let slot = rng.random_range(0..among);
+        if let Some(writes) = &self.register_writes {
+            return key_name(slot + writes.load(Ordering::Relaxed) / (keys * LIST_LENGTH_MAX as u64) * keys);
+        }
         key_name(self.lists.get(&slot).unwrap_or(&slot))
     }
 
@@ -284,7 +298,8 @@ impl Messages {
 
     /// Makes a transaction of these steps, each with an element to append, or none to read.
     fn txn(&self, steps: &[(String, Option<i64>)]) -> Op {
-        let word = |value: &Option<i64>| if value.is_some() { "append" } else { "r" };
+        let write = if self.register_writes.is_some() { "w" } else { "append" };
+        let word = |value: &Option<i64>| if value.is_some() { write } else { "r" };
         let input = steps
             .iter()
             .map(|(key, value)| Value::List(vec![word(value).into(), key.as_str().into(), (*value).into()]));
@@ -306,6 +321,12 @@ impl Messages {
                 (key, value)
             })
             .collect();
+        if let Some(writes) = &self.register_writes {
+            writes.fetch_add(
+                steps.iter().filter_map(|(_, value)| *value).count() as u64,
+                Ordering::Relaxed,
+            );
+        }
         self.txn(&steps)
     }
 

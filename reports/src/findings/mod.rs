@@ -103,6 +103,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
             evidence => clean(&edge.evidence),
         })),
         operations => operations.map(TemplateValue::from_safe_string),
+        statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script(dir, finding)),
         legend => prose::legend(finding),
         table => finding.picture.as_ref().map(table),
         messages => messages.map(TemplateValue::from_safe_string),

@@ -10,6 +10,7 @@ use tribunal_workload::Mix;
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::Protocol;
+use crate::built_in::ClientChoice;
 use crate::settings::values::PerNode;
 use crate::spec::RunSpec;
 
@@ -126,6 +127,13 @@ pub(crate) struct Defaults {
     pub default_faults_within: Option<BTreeSet<FaultKind>>,
 }
 
+impl Defaults {
+    /// Sets the load that suits a built-in client.
+    pub fn use_load_of(&mut self, api: &tribunal_clients::Api) {
+        (self.rate, self.keys, self.concurrency) = (api.rate, api.keys, PerNode::all(api.clients));
+    }
+}
+
 impl Default for Defaults {
     fn default() -> Self {
         Self {
@@ -158,6 +166,8 @@ pub(crate) struct SystemTraits {
     pub protocol: Protocol,
     /// True if a system file names the client. It then lists its functions, and may break the client protocol.
     pub has_configured_client: bool,
+    /// The client, if it is a built-in one that uses messages.
+    pub built_in_client: Option<ClientChoice>,
     /// The functions that such a client supports for each built-in workload.
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The consistency model that the system guarantees for a workload, if it is not the strongest.
@@ -190,6 +200,7 @@ impl SystemTraits {
             program: None,
             protocol: Protocol::Etcd,
             has_configured_client: false,
+            built_in_client: None,
             functions: BTreeMap::new(),
             guarantees: BTreeMap::new(),
             read_share: None,
@@ -203,6 +214,19 @@ impl SystemTraits {
             spares: crate::schedule::spares,
             client_mix: |_, _| Mix::default(),
         }
+    }
+
+    /// Makes a built-in client the system's own.
+    pub fn use_client(&mut self, client: ClientChoice) {
+        let functions = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        let workloads = client.api.workloads.iter();
+        self.functions = workloads
+            .map(|(name, names)| (name.to_string(), functions(names)))
+            .collect();
+        (self.protocol, self.replica_comparison) = (Protocol::Messages, ReplicaComparison::Never);
+        // It runs in this process, and keeps each run's data under a new name.
+        (self.has_configured_client, self.may_hold_old_data) = (false, false);
+        self.built_in_client = Some(client);
     }
 }
 

@@ -5,6 +5,7 @@
 mod capabilities;
 mod maelstrom;
 pub(crate) mod process;
+mod servers;
 #[cfg(feature = "bundled")]
 pub(crate) mod simulation;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use futures_util::future::LocalBoxFuture;
+use tribunal_checker::Consistency;
 use tribunal_history::{Property, Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_world_process::logs::LogFeed;
@@ -21,6 +23,7 @@ use tribunal_world_process::{System, ToolEnv};
 pub(crate) use self::capabilities::{
     Capabilities, Defaults, DiskModel, Feature, Leadership, Probe, ReplicaComparison, SystemTraits,
 };
+use crate::built_in::ActiveClient;
 use crate::extensions::Extensions;
 use crate::load::MachineLoad;
 use crate::narrow::MinimalRepro;
@@ -44,6 +47,8 @@ pub enum Backend {
     Simulation(Box<simulation::Simulated>),
     /// Processes that were written for Maelstrom, on a network of messages.
     Maelstrom(Box<tribunal_world_maelstrom::Config>),
+    /// Servers that are already running, as `--url` names them.
+    Servers(servers::Servers),
 }
 
 impl Backend {
@@ -58,6 +63,9 @@ impl Backend {
         expect(unused_variables, reason = "only a simulation needs the seed")
     )]
     pub(crate) fn select(config: &RunConfig, seed: u64) -> anyhow::Result<Self> {
+        if !config.url.is_empty() {
+            return Ok(Self::Servers(servers::Servers::new(config)?));
+        }
         let system = process::parse_system(config)?;
         match config.world {
             WorldName::Process => Ok(Self::Process(system)),
@@ -87,6 +95,7 @@ impl Backend {
             #[cfg(feature = "bundled")]
             Self::Simulation(simulated) => &**simulated,
             Self::Maelstrom(config) => &**config,
+            Self::Servers(servers) => servers,
         }
     }
 }
@@ -144,9 +153,25 @@ pub(crate) struct ActiveRun<'a> {
     pub recorder: &'a Recorder,
     pub logs: &'a LogFeed,
     pub load: &'a MachineLoad,
+    pub built_in: Option<&'a ActiveClient>,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
     pub progress: &'a dyn Progress,
+}
+
+impl ActiveRun<'_> {
+    /// Returns the model to check, as far as it is known; `None` for the strongest one.
+    pub fn consistency(&self) -> Option<Consistency> {
+        let own = self.spec.checks.options.consistency;
+        own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
+    }
+
+    /// Returns the run with the model that its server promises, once the built-in client is set up.
+    pub fn refined_spec(&self) -> RunSpec {
+        let mut spec = self.spec.clone();
+        spec.checks.options.consistency = self.consistency();
+        spec
+    }
 }
 
 /// Returns the last component of the path of a run directory.

@@ -13,8 +13,9 @@ use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
 use crate::{Registry, RunConfig};
 
-/// Flags of `tribunal run` that only the campaign may set.
-pub(crate) const RESERVED: [&str; 11] = [
+/// Flags of `tribunal run` that only the campaign may set, and `url`, because the results of a campaign quote its file.
+pub(crate) const RESERVED: [&str; 12] = [
+    "url",
     "seed",
     "name",
     "runs-dir",
@@ -72,6 +73,10 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
         if RESERVED.contains(&setting.flag.as_str()) {
             let message = match setting.flag.as_str() {
                 "seed" => "the campaign chooses the seeds; set how many, as in seeds = 3".to_owned(),
+                "url" => {
+                    "a campaign records its file, so it cannot have a URL; use a system file with `endpoints` and `api`"
+                        .to_owned()
+                }
                 flag => format!("{flag} cannot be set in a campaign file"),
             };
             return Err(file.source.error(&setting.at, message));

@@ -186,9 +186,10 @@ impl Test {
         let is_composed = nemesis.overlap > 1 || !nemesis.exclusions.is_empty();
         let faults = is_composed.then(|| spec.schedule()).or(nemesis.fixed_schedule.clone());
         let (defendant, faults) = match self.backend.clone() {
+            Backend::Process(_) if config.isolation.is_some() => return None,
             Backend::Process(system) => (SystemUnderTest::Process(system), faults),
             Backend::Simulation(simulated) => (SystemUnderTest::Simulation(simulated), None),
-            Backend::Maelstrom(_) => return None,
+            Backend::Maelstrom(_) | Backend::Servers(_) => return None,
         };
         Some(Plan {
             runs_dir: config.runs_dir.clone(),

@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
+use tribunal_clients::BuiltInClient;
 use tribunal_history::{Fault, NodeId, Select, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::{
@@ -95,6 +96,8 @@ pub fn check_system(
         &jiff::Timestamp::now().strftime(STAMP).to_string(),
         0,
     )?;
+    let settings = file.details()?.api;
+    let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
     let diagnosis = block_on_until(interrupted, async {
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
@@ -107,7 +110,8 @@ pub fn check_system(
                 &format!("using proxies instead of the private network: {error}"),
             );
         }
-        let start = Cluster::start(config, Arc::new(tribunal_world::NoRecorder));
+        let network = NetworkMode::of(&config.system).unwrap_or_default();
+        let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), built_in.clone());
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
@@ -122,7 +126,13 @@ pub fn check_system(
             clients: 0,
             problems: 0,
         };
-        for workload in file.functions().keys() {
+        // A built-in client is set up for one workload.
+        let only = file.details()?.api.map(|api| api.options.workload);
+        for workload in file
+            .functions()
+            .keys()
+            .filter(|one| only.as_ref().is_none_or(|only| only == one.name()))
+        {
             check.workload(*workload).await;
         }
         check.leader().await;
@@ -140,7 +150,11 @@ pub fn check_system(
             unavailable,
             dir,
         })
-    })?;
+    });
+    if let Some(client) = built_in {
+        crate::block_on(client.tear_down())?;
+    }
+    let diagnosis = diagnosis?;
     let Some(diagnosis) = diagnosis.clone().filter(|diagnosis| diagnosis.problems == 0) else {
         return Ok(diagnosis);
     };

@@ -193,6 +193,17 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
         (Feature::Lie, config.lie.is_some()),
         (Feature::FailFast, config.fail_fast),
     ];
+    if config.isolation.is_some() {
+        let client = capabilities.system.built_in_client.as_ref();
+        ensure!(
+            client.is_some_and(|client| client.api.has_isolation()),
+            "--isolation needs a SQL database: a --url, or a system whose `api` is postgres or mysql"
+        );
+        ensure!(
+            config.isolation_level().is_some(),
+            "only `tribunal run` accepts `--isolation all`; name one level"
+        );
+    }
     let mut requested = features.into_iter().filter(|(_, is_requested)| *is_requested);
     requested.try_for_each(|(feature, _)| capabilities.require(feature))
 }
@@ -218,8 +229,17 @@ fn client(
         supported.map_err(|lack| anyhow!("the client {name} {lack}"))?;
         // Without a system file, replicas are compared through the client.
         ensure!(
-            system.has_configured_client || client.protocol() == Protocol::Etcd,
+            system.protocol == Protocol::Messages
+                || system.has_configured_client
+                || client.protocol() == Protocol::Etcd,
             "the client {name} does not use etcd's API, so it needs a system file"
+        );
+    } else if let Some(built_in) = &system.built_in_client {
+        ensure!(
+            system.functions.contains_key(workload_name),
+            "the {} client does not support the workload {workload_name}; it supports: {}",
+            built_in.api.name,
+            system.functions.keys().join(", ")
         );
     } else if workload_name.parse::<tribunal_workload::Workload>().is_ok() {
         // A system file lists the functions of built-in workloads only.
@@ -319,7 +339,7 @@ fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, pr
 
 /// Writes the defaults into the settings, so that a run repeats even after a later release has changed them.
 fn with_defaults(mut config: RunConfig, defaults: &Defaults, profile: &Profile) -> RunConfig {
-    config.system = Some(config.system().to_owned());
+    config.system = config.url.is_empty().then(|| config.system().to_owned());
     config.nemesis = Some(fault_list(&config, defaults, profile).to_owned());
     config.workload.get_or_insert_with(|| DEFAULT_WORKLOAD.to_owned());
     config.concurrency.get_or_insert(defaults.concurrency);

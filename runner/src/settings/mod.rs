@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
 use serde::Serialize;
+pub use tribunal_clients::without_secrets;
 use tribunal_workload::Lie;
 use tribunal_world_process::Snapshots;
 
@@ -21,7 +22,8 @@ pub use self::RunConfig as Settings;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
 use self::values::{
-    FaultTiming, PerNode, WorldName, duration_with_unit, nodes, per_node, positive_duration, rate, size,
+    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, isolation, nodes, per_node, positive_duration,
+    rate, size,
 };
 use crate::coverage::Aspect;
 
@@ -51,6 +53,14 @@ pub struct RunConfig {
     /// `etcd:/path/to/etcd` selects a binary. To write a system file for your own store, start with `tribunal init`.
     #[arg(help_heading = CLUSTER, long, value_name = "SYSTEM")]
     pub(crate) system: Option<String>,
+    /// Test a server that is already running, without faults: `postgres://USER@HOST/DATABASE`, `mysql://...` or
+    /// `s3://...`. Repeat it for each primary and replica
+    ///
+    /// The run keeps its data under a unique name, and removes it at the end. Passwords and keys come from the URL or
+    /// the usual variables and files, such as PGPASSWORD, and are never recorded.
+    #[arg(help_heading = CLUSTER, long, value_parser = ServerUrl::parse, value_name = "URL", conflicts_with_all = ["system", "defect", "disk", "network", "upgrade_to"])]
+    #[serde(serialize_with = "as_lines")]
+    pub(crate) url: Vec<ServerUrl>,
     /// Number of nodes [default: 3; in simulation, chosen by the seed]
     #[arg(help_heading = CLUSTER, short, long, value_parser = nodes, value_name = "N")]
     pub(crate) nodes: Option<u16>,
@@ -59,6 +69,10 @@ pub struct RunConfig {
     /// With --defect or a system file, the default is a workload that suits it.
     #[arg(help_heading = CLIENTS, short, long)]
     pub(crate) workload: Option<String>,
+    /// Isolation level of SQL transactions, whose promise is then checked. `all` runs each level, and prints a table of
+    /// its anomalies [default: serializable]
+    #[arg(help_heading = CLIENTS, long, value_parser = isolation, value_name = "LEVEL")]
+    pub(crate) isolation: Option<String>,
     /// Number of keys that the workload uses [default: 10; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) keys: Option<u32>,
@@ -66,11 +80,11 @@ pub struct RunConfig {
     /// writes plain numbers; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX), value_name = "BYTES")]
     pub(crate) value_bytes: Option<u32>,
-    /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 5 in simulation]
+    /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 10 for SQL; 5 in simulation]
     #[arg(help_heading = CLIENTS, long, value_parser = per_node, value_name = "CLIENTS")]
     #[serde(serialize_with = "as_text")]
     pub(crate) concurrency: Option<PerNode>,
-    /// Total operations per second [default: 200; in simulation, chosen by the seed]
+    /// Total operations per second [default: 200; 1000 for SQL; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, short, long, value_parser = rate)]
     pub(crate) rate: Option<f64>,
     /// How long to run the workload under faults, such as `90` (seconds) or `5m` [default: 30s; 60s in simulation]
@@ -216,6 +230,11 @@ impl RunConfig {
     /// Returns the timeout of an operation.
     pub(crate) fn op_timeout(&self) -> Duration {
         self.op_timeout.unwrap_or(Self::DEFAULT_OP_TIMEOUT)
+    }
+
+    /// Returns the level that `--isolation` names, unless it is `all`.
+    pub(crate) fn isolation_level(&self) -> Option<tribunal_clients::Isolation> {
+        tribunal_clients::Isolation::named(self.isolation.as_deref()?)
     }
 
     /// Returns the settings for snapshots and log compaction.

@@ -70,6 +70,15 @@ impl RunConfig {
                 bail!("{path} names a program to {verb}; if you trust it, add --{flag} {value}");
             }
         }
+        // The user's credentials would be sent to the recorded host.
+        if let Some(urls) = flags.remove("url") {
+            let named = shell_flags(&[("url".to_owned(), urls)].into());
+            ensure!(
+                !self.url.is_empty() || self.system.is_some(),
+                "{path} names a server to test; if you trust it, add{named}"
+            );
+            flags.remove("nodes");
+        }
         let mut words = Vec::new();
         for (flag, value) in &flags {
             ensure!(
@@ -83,6 +92,7 @@ impl RunConfig {
         }
         let restored = Self::parse_words(words);
         Ok(Self {
+            url: self.url.clone(),
             keep_data: self.keep_data,
             no_sensitivity: self.no_sensitivity,
             fail_fast: self.fail_fast,
@@ -131,8 +141,10 @@ pub(super) fn as_text<S: Serializer>(value: &Option<impl Display>, serializer: S
 }
 
 /// Serializes the values of a repeated flag, which may contain commas, as lines.
-pub(super) fn as_lines<S: Serializer>(values: &[String], serializer: S) -> Result<S::Ok, S::Error> {
-    (!values.is_empty()).then(|| values.join("\n")).serialize(serializer)
+pub(super) fn as_lines<S: Serializer>(values: &[impl Display], serializer: S) -> Result<S::Ok, S::Error> {
+    (!values.is_empty())
+        .then(|| values.iter().join("\n"))
+        .serialize(serializer)
 }
 
 #[cfg(test)]
@@ -142,7 +154,8 @@ mod tests {
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
-        exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms keys=7 lie=stale-read liveness-bound=1m5s min-ok=3 \
+        exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
+        lie=stale-read liveness-bound=1m5s min-ok=3 \
         nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
         snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \
         upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation";
@@ -151,7 +164,9 @@ mod tests {
     fn exactly_the_reviewed_flags_are_recorded_as_they_are_written() {
         let pairs = REVIEWED.split(' ').filter_map(|word| word.split_once('='));
         let flags: BTreeMap<String, String> = pairs.map(|(flag, value)| (flag.into(), value.into())).collect();
-        assert!(RECORDED.keys().sorted().eq(flags.keys()), "{RECORDED:?}");
+        // It conflicts with other flags, and `repeating` takes it only from the command line.
+        let recorded = RECORDED.keys().filter(|flag| *flag != "url");
+        assert!(recorded.sorted().eq(flags.keys()), "{RECORDED:?}");
         let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}")));
         assert_eq!(config.expect("valid flags").flags(), flags);
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use tribunal_checker::Consistency;
+use tribunal_clients::{Isolation, Url, UrlError};
 use tribunal_history::Value;
 use tribunal_history::names::UnknownName;
 
@@ -61,6 +62,38 @@ pub fn consistency(text: &str) -> Result<Consistency, String> {
             .listed_as("models")
             .to_string()
     })
+}
+
+/// Parses `all` or the name of an isolation level.
+pub(crate) fn isolation(text: &str) -> Result<String, String> {
+    match Isolation::named(text) {
+        Some(level) => Ok(level.name().to_owned()),
+        None if text == "all" => Ok(text.to_owned()),
+        None => {
+            let known = Isolation::ALL.map(Isolation::name).into_iter().chain(["all"]);
+            Err(UnknownName::new("isolation level", text, known).to_string())
+        }
+    }
+}
+
+/// The value of `--url`. It displays without its secrets.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerUrl(pub Result<Url, UrlError>);
+
+impl ServerUrl {
+    /// Keeps a mistake for later, because clap would print it together with the whole text.
+    pub(crate) fn parse(text: &str) -> Result<Self, std::convert::Infallible> {
+        Ok(Self(text.parse()))
+    }
+}
+
+impl std::fmt::Display for ServerUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.0 {
+            Ok(url) => url.fmt(f),
+            Err(_) => f.write_str("invalid"),
+        }
+    }
 }
 
 /// Parses a positive duration.

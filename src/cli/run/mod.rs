@@ -12,6 +12,7 @@ use self::tally::OutcomeCounts;
 use super::exit::{Exit, usage};
 use super::{interrupt, print_error, progress, results, terminal};
 
+mod isolation;
 mod tally;
 
 pub(super) use super::interrupt::interrupted;
@@ -66,6 +67,14 @@ pub fn run(args: RunCommand) -> Exit {
         fail_on: args.fail_on.iter().copied().collect(),
         expect_fail: args.expect_fail,
     };
+    if let Some(levels) = settings.isolation_tests(&Registry::default()).map_err(usage)? {
+        if args.repeat > 1 {
+            return Err(usage(anyhow::anyhow!(
+                "--isolation all runs each level once; use --time-limit instead of --repeat"
+            )));
+        }
+        return isolation::run(&levels, &policy, args.json, args.open);
+    }
     let (mut tally, mut to_open) = (OutcomeCounts::default(), args.open);
     for round in 1..=args.repeat {
         let test = settings.test(&Registry::default()).map_err(usage)?;

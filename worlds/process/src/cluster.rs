@@ -53,6 +53,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
+use tribunal_clients::BuiltInClient;
 use tribunal_history::{MemberId, NodeId};
 use tribunal_nemesis::FaultError;
 use tribunal_world::operator::Membership;
@@ -183,9 +184,25 @@ impl Cluster {
     /// # Errors
     /// Returns the errors of [`Cluster::start`], and an error if this machine does not allow the network.
     pub async fn start_on(
+        config: ClusterConfig,
+        mode: NetworkMode,
+        recorder: Arc<dyn ClusterRecorder>,
+    ) -> Result<Self, WorldError> {
+        let settings = config.system.details()?.api;
+        let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
+        Self::start_with(config, mode, recorder, built_in).await
+    }
+
+    /// Like [`Cluster::start_on`], with the caller's settings for the built-in client that the system file names. On
+    /// nodes that are already running, the caller must tear that client down.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Cluster::start_on`].
+    pub async fn start_with(
         mut config: ClusterConfig,
         mode: NetworkMode,
         recorder: Arc<dyn ClusterRecorder>,
+        built_in: Option<Arc<BuiltInClient>>,
     ) -> Result<Self, WorldError> {
         if config.own_disks {
             // One simulated disk is enough. The store's own keeps synced data on a disk below it.
@@ -200,7 +217,9 @@ impl Cluster {
         }
         let harness = Harness::current();
         // Opening a network or a host blocks.
-        let opened = harness.spawn_blocking("the cluster's start", move || Self::open(config, mode, recorder));
+        let opened = harness.spawn_blocking("the cluster's start", move || {
+            Self::open(config, mode, recorder, built_in)
+        });
         let (monitor, after_build) = opened.await.unwrap_or(Err(WorldError::Closed))?;
         // From here on, dropping this kills what was started.
         let cluster = Self {
@@ -224,6 +243,7 @@ impl Cluster {
         config: ClusterConfig,
         mode: NetworkMode,
         recorder: Arc<dyn ClusterRecorder>,
+        built_in: Option<Arc<BuiltInClient>>,
     ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
         let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
         let deployment = host::open(&config, mode, &nodes)?;
@@ -244,9 +264,13 @@ impl Cluster {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
             dialer: network.dialer.clone(),
+            built_in,
             errors: ProtocolErrors::default(),
             leader: KnownLeader::default(),
         };
+        clients
+            .open_built_in()
+            .map_err(|error| launcher.layout.client_error(&error))?;
         let probes = Probes::new(CommandRunner::new(Arc::clone(&launcher), spawner), clients);
         let supervisor = Arc::new(Supervisor::new(launcher, network, recorder));
         Ok((Arc::new(Monitor::new(supervisor, probes)), deployment.after_build))

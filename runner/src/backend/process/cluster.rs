@@ -43,7 +43,8 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         keep_data: true,
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
-    let start = Cluster::start_on(config, spec.cluster.network, Arc::new(run.recorder.clone()));
+    let built_in = run.built_in.map(|active| Arc::clone(&active.client));
+    let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), built_in);
     let start = with_notices(start, |line| run.progress.notice(line));
     let cluster = match unless_stopped(run.stop, watched(run, None, start)).await {
         Some(Ok(cluster)) => cluster,
@@ -61,7 +62,9 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         None => return seen,
     };
     seen.started = true;
-    watched(run, Some(&cluster), run_phases(&cluster, run, &mut seen)).await;
+    let refined = run.refined_spec();
+    let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
+    watched(run, Some(&cluster), phases).await;
     if !run.stop.load(Ordering::SeqCst) {
         seen.holdings = NodeDumps::at_rest(&cluster, spec.checks.liveness_bound).await;
     }

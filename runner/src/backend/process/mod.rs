@@ -13,7 +13,7 @@ use tribunal_history::{AnomalyClass, FaultKind, NodeId, Property, Report, Schedu
 use tribunal_reports::shell_word;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::system::file::{ClientKind, Nodes};
+use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes};
 use tribunal_world_process::{DiskMode, NetworkMode, System, SystemFile, helper};
 
 #[cfg(feature = "bundled")]
@@ -22,6 +22,7 @@ use super::{
     ActiveRun, Capabilities, DiskModel, Driver, Feature, Leadership, ReplicaComparison, SystemTraits, command_on,
     directory_name,
 };
+use crate::built_in::ClientChoice;
 use crate::extensions::Extensions;
 use crate::narrow::MinimalRepro;
 use crate::settings::values::PerNode;
@@ -68,6 +69,7 @@ impl Driver for System {
         extensions.register(registry);
         let own = extensions.workload_names().next();
         let workload = own.filter(|_| file.functions().is_empty());
+        let workload = workload.or(details.api.as_ref().map(|api| api.options.workload.as_str()));
         let workload = workload.unwrap_or(file.default_workload().name());
         config.workload.get_or_insert_with(|| workload.to_owned());
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
@@ -123,6 +125,9 @@ impl Driver for System {
                 defaults.nemesis = "all";
                 defaults.default_faults_within = Some(commanded.into_iter().chain(BASIC_FAULTS).collect());
             }
+        }
+        if let Some(client) = &capabilities.system.built_in_client {
+            defaults.use_load_of(client.api);
         }
         let missing = &mut capabilities.missing_features;
         missing.extend(hosts.volatile_disk_error.map(|error| (Feature::VolatileDisk, error)));
@@ -221,5 +226,8 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     traits.replica_comparison = ReplicaComparison::Never;
     if let Nodes::Running(_) = file.nodes {
         (traits.disk, traits.may_hold_old_data) = (DiskModel::Unknown, true);
+    }
+    if let Some(ApiSettings { api, options, .. }) = file.details().ok().and_then(|details| details.api) {
+        traits.use_client(ClientChoice { api, options });
     }
 }

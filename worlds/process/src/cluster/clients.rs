@@ -1,22 +1,27 @@
-//! The client processes of a system file.
+//! The clients of a system file that use messages.
 
 use std::sync::Arc;
 
+use tribunal_clients::{BuiltInClient, ClientError, Endpoint};
 use tribunal_history::NodeId;
 
 use super::commands::launch;
 use super::launcher::Launcher;
 use crate::children::Spawner;
-use crate::messages::{ClientStart, KnownLeader, MessageClient, ProtocolErrors};
+use crate::messages::{
+    BuiltInConnection, ClientStart, CommandClient, KnownLeader, MessageClient, ProtocolErrors, Transport,
+};
 use crate::network::{Dialer, Site};
 use crate::system::file::{ClientKind, Route};
 
-/// Creates the clients of a system whose clients are processes.
+/// Creates the clients of a system whose clients use messages.
 #[derive(Debug)]
 pub(super) struct ClientFactory {
     pub(super) launcher: Arc<Launcher>,
     pub(super) spawner: Arc<Spawner>,
     pub(super) dialer: Dialer,
+    /// The built-in client that the file names with `api`. Its endpoints are the nodes that serve clients.
+    pub(super) built_in: Option<Arc<BuiltInClient>>,
     /// The protocol errors of the workload's clients.
     pub(super) errors: ProtocolErrors,
     /// The leader of the monitor's last poll, which routed clients follow.
@@ -24,25 +29,67 @@ pub(super) struct ClientFactory {
 }
 
 impl ClientFactory {
+    fn serving(&self) -> Vec<NodeId> {
+        self.launcher.layout.serving(self.launcher.layout.nodes.clone())
+    }
+
+    /// Gives the built-in client, if there is one, the addresses of the nodes.
+    pub(super) fn open_built_in(&self) -> Result<(), ClientError> {
+        let layout = &self.launcher.layout;
+        let (Some(client), Some(settings), Some(file)) = (&self.built_in, &layout.details.api, layout.file()) else {
+            return Ok(());
+        };
+        let endpoints = self.serving().into_iter().map(|node| {
+            let (dialer, address) = (self.dialer.clone(), layout.client_address(node));
+            Ok(Endpoint {
+                url: self.launcher.values(file, node).fill(settings.url.expose()).parse()?,
+                node: Some(Arc::new(move || {
+                    let (dialer, address) = (dialer.clone(), address.clone());
+                    Box::pin(async move { dialer.connect(node, &address).await })
+                })),
+            })
+        });
+        client.open(endpoints.collect::<Result<_, ClientError>>()?)
+    }
+
     /// Returns client `number` of the workload, which starts at `node`.
     pub(super) fn workload_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
         let layout = &self.launcher.layout;
-        let client = self.pinned_client(node, number, self.errors.clone())?;
+        let transport = |node| self.transport(node, Some(number), self.errors.clone());
+        let client = MessageClient::new(node, transport(node)?);
         if layout.details.route != Route::Leader {
             return Some(client);
         }
-        let nodes = layout.serving(layout.nodes.clone()).into_iter();
-        let starts = nodes.filter_map(|node| Some((node, self.client_start(node)?)));
+        let transports = self
+            .serving()
+            .into_iter()
+            .filter_map(|node| Some((node, transport(node)?)));
         let leader = layout.file()?.leader.as_ref().map(|_| self.leader.clone());
-        Some(client.routed(starts.collect(), leader, number))
+        Some(client.routed(transports.collect(), leader, number))
     }
 
-    /// Returns a client that stays with `node`.
-    pub(super) fn pinned_client(&self, node: NodeId, number: u32, errors: ProtocolErrors) -> Option<MessageClient> {
+    /// Returns a client for the probes of `node`.
+    pub(super) fn probe_client(&self, node: NodeId) -> Option<MessageClient> {
+        Some(MessageClient::new(
+            node,
+            self.transport(node, None, ProtocolErrors::default())?,
+        ))
+    }
+
+    fn transport(&self, node: NodeId, number: Option<u32>, errors: ProtocolErrors) -> Option<Transport> {
+        if let Some(client) = &self.built_in {
+            let endpoint = self.serving().iter().position(|serving| *serving == node)?;
+            return Some(Transport::BuiltIn(BuiltInConnection::new(
+                Arc::clone(client),
+                endpoint,
+                number,
+            )));
+        }
         let start = self.client_start(node)?;
         // On the private network, client processes have a host of their own.
         let spawner = Arc::new(self.spawner.on_host(self.dialer.ticket(Site::Clients)));
-        Some(MessageClient::new(node, number, start, spawner, errors))
+        let client = CommandClient::new(node, number.unwrap_or(0), start, spawner, errors);
+        Some(Transport::Command(Box::new(client)))
     }
 
     fn client_start(&self, node: NodeId) -> Option<ClientStart> {

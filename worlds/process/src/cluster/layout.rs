@@ -17,7 +17,7 @@ use super::disks::HEALTHY;
 use crate::addresses::Addresses;
 use crate::error::WorldError;
 use crate::system::System;
-use crate::system::file::{Details, SystemFile};
+use crate::system::file::{Details, SystemFile, SystemFileError};
 
 /// The description of a cluster that all of its parts share. Only the membership changes.
 #[derive(Debug)]
@@ -34,6 +34,11 @@ pub(super) struct Layout {
 impl Layout {
     pub(super) fn file(&self) -> Option<&SystemFile> {
         self.config.system.file()
+    }
+
+    /// Returns the error for a built-in client that cannot use the nodes.
+    pub(super) fn client_error(&self, error: &tribunal_clients::ClientError) -> WorldError {
+        SystemFileError::at(self.config.system.program(), "", 0, format!("[client]: {error}")).into()
     }
 
     /// Returns the system under test, or its other version.

@@ -17,7 +17,7 @@ use tribunal_maelstrom::{Body, ErrorCode};
 use super::clients::ClientFactory;
 use super::commands::{CommandError, CommandRunner};
 use super::lock;
-use crate::messages::{MessageClient, ProtocolErrors};
+use crate::messages::MessageClient;
 use crate::system::file::SystemFile;
 
 /// Timeout for connecting to a node.
@@ -134,7 +134,7 @@ impl Probes {
         let client = match lock(&self.kept).entry(node) {
             Entry::Occupied(entry) => Arc::clone(entry.get()),
             Entry::Vacant(entry) => {
-                let client = self.clients.pinned_client(node, 0, ProtocolErrors::default());
+                let client = self.clients.probe_client(node);
                 Arc::clone(entry.insert(Arc::new(client.ok_or(ProbeError::NoClient)?.into())))
             }
         };

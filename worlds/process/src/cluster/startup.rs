@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
+use tribunal_clients::{BuiltInClient, ClientError};
 use tribunal_history::NodeId;
 
 use super::disks::sync_disk;
@@ -75,12 +76,37 @@ async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Resu
             _ => set_up_by_client(monitor, &nodes, timeout).await?,
         }
     }
-    if layout.config.own_disks && !layout.details.setup.is_empty() {
+    let built_in = monitor.probes.clients.built_in.as_deref();
+    if let (Some(client), Some(node)) = (built_in, nodes.first()) {
+        set_up_built_in(monitor, client, *node, timeout).await?;
+    }
+    if layout.config.own_disks && (built_in.is_some() || !layout.details.setup.is_empty()) {
         // The setup is not under test, so a kill must not undo it.
         for node in layout.members() {
             let synced = sync_disk(&layout.disk_control(node)).await;
             synced.map_err(WorldError::file("sync", layout.data(node)))?;
         }
+    }
+    Ok(())
+}
+
+/// Repeats the setup of the built-in client until the nodes accept it. Nodes that are already running must do so at once.
+async fn set_up_built_in(
+    monitor: &Monitor,
+    client: &BuiltInClient,
+    node: NodeId,
+    timeout: Duration,
+) -> Result<(), WorldError> {
+    let (layout, deadline) = (&monitor.supervisor.layout, Instant::now() + timeout);
+    while let Err(error) = client.set_up().await {
+        monitor.check_startup()?;
+        if layout.config.system.is_running() || !matches!(error, ClientError::Server(_)) {
+            return Err(layout.client_error(&error));
+        }
+        if Instant::now() > deadline {
+            return Err(monitor.not_ready(node, timeout, error.to_string()));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Moves a client to the leader, for systems in which only the leader serves.
 //!
-//! A request is never repeated: a client moves between two operations, and has a separate process for each node. Clients
+//! A request is never repeated: a client moves between two operations, and has a separate transport for each node. Clients
 //! with an odd number move as soon as there is a new leader. The others stay until their node fails a request, so that
 //! an old leader and a new one are both tested.
 
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use tribunal_history::NodeId;
 
-use super::{ClientProcess, ClientStart, MessageClient};
+use super::{MessageClient, Transport};
 
 /// The leader that the cluster has seen last.
 #[derive(Clone, Debug, Default)]
@@ -26,12 +26,9 @@ impl KnownLeader {
     }
 }
 
-/// The nodes to which a client can move.
+/// Decides when a client moves.
 #[derive(Debug)]
 pub(super) struct Router {
-    starts: BTreeMap<NodeId, ClientStart>,
-    /// The processes for the nodes that the client has left.
-    idle: BTreeMap<NodeId, ClientProcess>,
     /// `None` if the system cannot name its leader, so that the client tries the nodes in turn.
     leader: Option<KnownLeader>,
     follows_leader_at_once: bool,
@@ -40,16 +37,15 @@ pub(super) struct Router {
 }
 
 impl MessageClient {
-    /// Lets the client move between the nodes in `starts`.
+    /// Lets the client move between the nodes in `transports`.
     pub(crate) fn routed(
         mut self,
-        starts: BTreeMap<NodeId, ClientStart>,
+        transports: BTreeMap<NodeId, Transport>,
         leader: Option<KnownLeader>,
         number: u32,
     ) -> Self {
+        self.transports.extend(transports);
         self.router = Some(Router {
-            starts,
-            idle: BTreeMap::new(),
             must_choose: leader.is_some(),
             leader,
             follows_leader_at_once: number % 2 == 1,
@@ -65,23 +61,16 @@ impl MessageClient {
                 .get()
                 .filter(|_| router.must_choose || router.follows_leader_at_once),
             None => {
-                let mut nodes = router
-                    .starts
+                let mut nodes = self
+                    .transports
                     .keys()
                     .filter(|node| **node > self.node)
-                    .chain(router.starts.keys());
+                    .chain(self.transports.keys());
                 nodes.next().copied().filter(|_| router.must_choose)
             }
         };
-        let Some((node, start)) = next.and_then(|node| Some((node, router.starts.get(&node)?))) else {
-            return;
-        };
-        router.must_choose = false;
-        if node != self.node {
-            router
-                .idle
-                .extend(self.running.take().map(|running| (self.node, running)));
-            (self.node, self.start, self.running) = (node, start.clone(), router.idle.remove(&node));
+        if let Some(node) = next.filter(|node| self.transports.contains_key(node)) {
+            (self.node, router.must_choose) = (node, false);
         }
     }
 }

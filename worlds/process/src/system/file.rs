@@ -30,7 +30,7 @@ use tribunal_history::{FaultKind, NodeId};
 use tribunal_workload::Workload;
 
 use super::template::Template;
-pub use client::Route;
+pub use client::{ApiSettings, Route};
 pub use command::Words;
 pub use details::Details;
 #[doc(hidden)]
@@ -102,7 +102,7 @@ pub struct NodeCommand {
 pub enum ClientKind {
     /// A client of etcd's API.
     Etcd(Functions),
-    /// A process that uses Maelstrom's messages.
+    /// A process that uses Maelstrom's messages, or the built-in client in [`Details::api`].
     Command(Template, Functions),
 }
 

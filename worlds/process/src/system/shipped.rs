@@ -44,6 +44,14 @@ const KINE: Shipped = Shipped {
     variant: None,
 };
 
+const MARIADB: Shipped = Shipped {
+    name: "mariadb",
+    about: "one MariaDB server; options: snapshot_isolation=on|off, flush_log=1|0|2; needs mariadbd",
+    text: include_str!("../../systems/mariadb/mariadb.toml"),
+    files: &[],
+    variant: None,
+};
+
 const MONGODB: Shipped = Shipped {
     name: "mongodb",
     about: "a MongoDB replica set; options: w=majority|1, program; needs mongod and pymongo",
@@ -69,7 +77,7 @@ const NATS_SYNCED: Shipped = Shipped {
 
 const PATRONI: Shipped = Shipped {
     name: "patroni",
-    about: "PostgreSQL with Patroni; options: replication=async|sync; needs postgres, patroni, etcd and psycopg",
+    about: "PostgreSQL with Patroni; options: replication=async|sync; needs postgres, patroni and etcd",
     text: include_str!("../../systems/postgres/patroni.toml"),
     ..POSTGRES
 };
@@ -77,9 +85,9 @@ const PATRONI: Shipped = Shipped {
 const POSTGRES: Shipped = Shipped {
     name: "postgres",
     about: "one PostgreSQL server; options: isolation=serializable|repeatable-read|read-committed, \
-            synchronous_commit=on|off; needs postgres and psycopg",
+            synchronous_commit=on|off; needs postgres",
     text: include_str!("../../systems/postgres/postgres.toml"),
-    files: client!("postgres"),
+    files: &[],
     variant: None,
 };
 
@@ -127,6 +135,7 @@ impl Shipped {
     /// All systems that come with Tribunal.
     pub const ALL: &[Self] = &[
         KINE,
+        MARIADB,
         MONGODB,
         NATS,
         NATS_SYNCED,

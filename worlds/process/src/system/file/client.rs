@@ -5,12 +5,15 @@ use std::ops::Range;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url};
+use tribunal_history::NodeId;
 use tribunal_workload::Workload;
 
 use super::Spanned;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
 use super::{ClientKind, Functions, Nodes};
+use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
 #[derive(Deserialize, JsonSchema)]
@@ -18,8 +21,15 @@ use super::{ClientKind, Functions, Nodes};
 pub(crate) struct ClientTable {
     /// The command that runs a client process, which speaks the client protocol on its standard input and output.
     pub command: Option<Spanned<Words>>,
-    /// `"etcd"` selects the built-in client of etcd's API, in place of a `command`.
+    /// A built-in client, in place of a `command`: `"etcd"`, `"postgres"`, `"mysql"` or `"s3"`.
     pub api: Option<Spanned<String>>,
+    /// For an `api` other than etcd, the URL of each node, such as `"postgres://app:secret@{client}/test"`. Default: the
+    /// usual administrator, without a password.
+    pub url: Option<Spanned<String>>,
+    /// For an `api` other than etcd, the default of `--workload`.
+    pub workload: Option<Spanned<String>>,
+    /// For an `api` of SQL, the default of `--isolation`.
+    pub isolation: Option<Spanned<String>>,
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
@@ -43,6 +53,18 @@ pub enum Route {
     Leader,
 }
 
+/// The settings of a built-in client that uses messages.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ApiSettings {
+    /// The client.
+    pub api: &'static Api,
+    /// The defaults of a run.
+    pub options: Options,
+    /// The URL of each node, with placeholders.
+    pub(crate) url: Secret,
+}
+
 impl ClientTable {
     pub(super) fn read_share(&self) -> Result<Option<f64>, Mistake> {
         let Some(share) = &self.read_share else { return Ok(None) };
@@ -55,7 +77,79 @@ impl ClientTable {
         }
     }
 
-    pub(super) fn check(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
+    /// Checks the table. A built-in client other than etcd's counts as a command, because it also uses messages.
+    pub(super) fn check(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), Mistake> {
+        let Some(name) = self
+            .api
+            .as_ref()
+            .filter(|name| name.get_ref() != "etcd" && self.command.is_none())
+        else {
+            if let Some(key) = self.url.as_ref().or(self.workload.as_ref()).or(self.isolation.as_ref()) {
+                return Err((
+                    key.span(),
+                    "this key needs an `api` other than etcd; remove it".to_owned(),
+                ));
+            }
+            return Ok((self.check_own(span, nodes)?, None));
+        };
+        let settings = self.check_api(name, nodes)?;
+        let functions = settings.api.workloads.iter().filter_map(|(workload, functions)| {
+            Some((
+                workload.parse().ok()?,
+                functions.iter().map(ToString::to_string).collect(),
+            ))
+        });
+        let command = Template::new(vec![format!("@{}", settings.api.name)]).map_err(|message| (span, message))?;
+        Ok((ClientKind::Command(command, functions.collect()), Some(settings)))
+    }
+
+    fn check_api(&self, name: &Spanned<String>, nodes: &Nodes) -> Result<ApiSettings, Mistake> {
+        let Some(api) = Api::named(name.get_ref()) else {
+            let known = APIS.iter().map(|api| api.name).chain(["etcd"]);
+            return Err((name.span(), unknown("api", name.get_ref(), known)));
+        };
+        if let Some(workload) = self.functions.keys().next() {
+            let message = "this `api` has all its functions; remove them, and choose the default with `workload`";
+            return Err((workload.span(), message.to_owned()));
+        }
+        if let Some(url) = &self.url {
+            check_url(url.get_ref(), api).map_err(|message| (url.span(), message))?;
+        }
+        let workloads = || api.workloads.iter().map(|(workload, _)| *workload);
+        let workload = match &self.workload {
+            Some(own) if workloads().any(|known| known == own.get_ref()) => own.get_ref(),
+            Some(own) => return Err((own.span(), unknown("workload", own.get_ref(), workloads()))),
+            None => api.workloads[0].0,
+        };
+        let isolation = self
+            .isolation
+            .as_ref()
+            .map(|level| match Isolation::named(level.get_ref()) {
+                _ if !api.has_isolation() => Err((level.span(), "this `api` has no isolation levels".to_owned())),
+                Some(level) => Ok(level),
+                None => Err((
+                    level.span(),
+                    unknown(
+                        "level",
+                        level.get_ref(),
+                        Isolation::ALL.map(Isolation::name).into_iter(),
+                    ),
+                )),
+            });
+        Ok(ApiSettings {
+            api,
+            options: Options {
+                workload: workload.to_owned(),
+                isolation: isolation.transpose()?,
+                owns_servers: matches!(nodes, Nodes::Started(_)),
+                needs_primary: self.route == Route::Leader,
+                ..Options::default()
+            },
+            url: Secret::new(self.url.as_ref().map_or(api.node_url, |url| url.get_ref())),
+        })
+    }
+
+    fn check_own(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
         // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
@@ -86,14 +180,35 @@ impl ClientTable {
             (None, Some(api)) if self.route == Route::Leader => {
                 Err((api.span(), "`route` needs a client `command`; remove it".to_owned()))
             }
-            (None, Some(api)) if api.get_ref() == "etcd" => Ok(ClientKind::Etcd(functions)),
-            (None, Some(api)) => Err((api.span(), "expected \"etcd\", or a `command` in its place".to_owned())),
+            (None, Some(_)) => Ok(ClientKind::Etcd(functions)),
             (Some(words), Some(_)) => Err((
                 words.span(),
                 "the client has both `command` and `api`; remove one".to_owned(),
             )),
-            (None, None) => Err((span, "[client] needs a `command`, or `api = \"etcd\"`".to_owned())),
+            (None, None) => Err((
+                span,
+                "[client] needs a `command`, or an `api` such as \"etcd\"".to_owned(),
+            )),
         }
+    }
+}
+
+/// Checks a URL with the placeholders of an imaginary node. The error quotes nothing, since it may have a password.
+fn check_url(url: &str, api: &Api) -> Result<(), String> {
+    if !["{client}", "{host}", "{client_url}"]
+        .iter()
+        .any(|address| url.contains(address))
+    {
+        return Err(format!(
+            "clients connect to the nodes, so the address must be a placeholder, as in {}",
+            api.node_url
+        ));
+    }
+    let filled = Values::of_endpoint(NodeId(1), "/".as_ref(), "node:1").fill(url);
+    match filled.parse::<Url>() {
+        Ok(url) if api.schemes.contains(&url.scheme.as_str()) => Ok(()),
+        Ok(_) => Err(format!("the URL must start with {}://", api.schemes[0])),
+        Err(error) => Err(error.to_string()),
     }
 }
 

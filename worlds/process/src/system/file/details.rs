@@ -34,6 +34,8 @@ pub struct Details {
     pub route: Route,
     /// The share of the operations that read, if the file sets one.
     pub read_share: Option<f64>,
+    /// The built-in client, unless it is that of etcd.
+    pub api: Option<super::ApiSettings>,
     /// The time limits.
     pub timeouts: Timeouts,
     /// The commands that run once, after all nodes are ready.

@@ -193,7 +193,7 @@ impl Document {
             .map_or(Ok(None), |client| client.get_ref().read_share())?;
         let client = self.client.map(|client| (client.span(), client.into_inner()));
         let client = client.map(|(span, client)| client.check(span, &nodes)).transpose()?;
-        let client = client.unwrap_or(ClientKind::Etcd(Functions::new()));
+        let (client, api) = client.unwrap_or((ClientKind::Etcd(Functions::new()), None));
         let mut guarantees = BTreeMap::new();
         for (workload, model) in self.guarantees {
             guarantees.insert(workload_of(&workload)?, model.into_inner());
@@ -219,6 +219,7 @@ impl Document {
             roles,
             route,
             read_share,
+            api,
             timeouts: self.timeouts.check()?,
             setup: steps(self.setup, true)?,
             path: requires::directories(self.path, &folder)?,

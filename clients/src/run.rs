@@ -1,0 +1,127 @@
+//! A built-in client during one run.
+
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::{Api, ClientError, Connection, Endpoint, Options, Service, Setup};
+
+/// Time limit for a login, and for its check before the run.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time limit for the setup, and for the removal of the run's data.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Receives a client's number and the statements of its current operation.
+pub type StatementSink = Box<dyn Fn(u32, Vec<String>) + Send + Sync>;
+
+/// The state that the connections of a run share. The run creates it before its servers have addresses, and keeps it
+/// to clean up after a start that failed or was interrupted.
+pub struct BuiltInClient {
+    api: &'static Api,
+    options: Options,
+    statements: Option<StatementSink>,
+    service: OnceLock<Arc<dyn Service>>,
+    setup: OnceLock<Setup>,
+}
+
+impl BuiltInClient {
+    /// Creates the client of a run, and replaces [`Options::name`] with a unique one.
+    pub fn new(api: &'static Api, options: Options, statements: Option<StatementSink>) -> Self {
+        // Not from the seed: two runs with one seed may use the same server at the same time.
+        let name = format!(
+            "tribunal_{:012x}",
+            RandomState::new().hash_one(std::process::id()) >> 16
+        );
+        Self {
+            api,
+            options: Options { name, ..options },
+            statements,
+            service: OnceLock::new(),
+            setup: OnceLock::new(),
+        }
+    }
+
+    /// Sets the servers. Only the first call has an effect.
+    ///
+    /// # Errors
+    /// Returns an error if a setting is invalid.
+    pub fn open(&self, endpoints: Vec<Endpoint>) -> Result<(), ClientError> {
+        let service = (self.api.open)(endpoints, &self.options)?;
+        self.service.get_or_init(|| service);
+        Ok(())
+    }
+
+    fn service(&self) -> Result<&dyn Service, ClientError> {
+        let service = self.service.get().map(Arc::as_ref);
+        service.ok_or_else(|| ClientError::Setting("the client has no server yet".to_owned()))
+    }
+
+    /// Calls [`Service::check`].
+    ///
+    /// # Errors
+    /// Returns an error if it fails or takes too long.
+    pub async fn check(&self) -> Result<String, ClientError> {
+        within(CHECK_TIMEOUT, self.service()?.check()).await
+    }
+
+    /// Calls [`Service::set_up`], and keeps its result.
+    ///
+    /// # Errors
+    /// Returns an error if it fails or takes too long.
+    pub async fn set_up(&self) -> Result<(), ClientError> {
+        let setup = within(SETUP_TIMEOUT, self.service()?.set_up()).await?;
+        self.setup.get_or_init(|| setup);
+        Ok(())
+    }
+
+    /// Returns the result of the setup, once it has succeeded.
+    pub fn setup(&self) -> Option<&Setup> {
+        self.setup.get()
+    }
+
+    /// Removes the run's data, unless the servers themselves belong to the run.
+    ///
+    /// # Errors
+    /// Returns an error that names what may be left.
+    pub async fn tear_down(&self) -> Result<(), ClientError> {
+        let Some(service) = self.service.get().filter(|_| !self.options.owns_servers) else {
+            return Ok(());
+        };
+        within(SETUP_TIMEOUT, service.tear_down()).await.map_err(|error| {
+            let name = &self.options.name;
+            ClientError::Server(format!(
+                "cannot remove the run's data: {error}; remove everything whose name starts with {name}"
+            ))
+        })
+    }
+
+    /// Calls [`Service::connect`].
+    ///
+    /// # Errors
+    /// Returns an error if the server does not accept the connection.
+    pub async fn connect(&self, endpoint: usize, client: Option<u32>) -> Result<Box<dyn Connection>, ClientError> {
+        within(CHECK_TIMEOUT, self.service()?.connect(endpoint, client)).await
+    }
+
+    /// Records the statements of a client's current operation.
+    pub fn record(&self, client: u32, statements: Vec<String>) {
+        if let Some(sink) = self.statements.as_ref().filter(|_| !statements.is_empty()) {
+            sink(client, statements);
+        }
+    }
+}
+
+impl fmt::Debug for BuiltInClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple(self.api.name).field(&self.options).finish()
+    }
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    let late = |_| ClientError::Server(format!("the server did not respond within {limit:?}"));
+    timeout(limit, step).await.map_err(late)?
+}

@@ -1,0 +1,114 @@
+//! The differences between servers: their statements, their error codes, and what their isolation levels promise.
+
+use futures_util::future::BoxFuture;
+
+use super::wire::{SqlError, Wire};
+use crate::Isolation;
+
+/// The SQL and the error codes of one protocol.
+pub(super) struct Dialect {
+    /// The optional statements that its servers may support.
+    pub features: &'static [Feature],
+    /// Returns the statements that start a transaction.
+    pub begin: fn(Isolation) -> Vec<String>,
+    /// The strongest level that a replica accepts.
+    pub replica_level_max: Isolation,
+    /// A query that returns `t` or `1` on a server that accepts no writes.
+    pub is_replica: &'static str,
+    /// Statements about the missing table `{}`. Each one fails without an effect, with one of the `denials` if the
+    /// user lacks a permission.
+    pub permission_checks: &'static [&'static str],
+    /// A statement that makes all commits durable.
+    pub flush: &'static str,
+    pub identify: fn(&mut dyn Wire) -> BoxFuture<'_, Result<Product, SqlError>>,
+    /// The errors that concurrent transactions cause.
+    pub conflicts: &'static [&'static str],
+    pub duplicate_key: &'static [&'static str],
+    /// The errors of `COMMIT` that prove that the transaction has no effect. Any other one is indeterminate.
+    pub failed_commits: &'static [&'static str],
+    pub denials: &'static [&'static str],
+}
+
+/// A statement that not every compatible server supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    not(all(feature = "postgres", feature = "mysql")),
+    expect(dead_code, reason = "each dialect has only some")
+)]
+pub(super) enum Feature {
+    OnConflict,
+    OnDuplicateKey,
+    Merge,
+    ForUpdate,
+    Savepoint,
+    LockTimeout,
+    DeadlockTimeout,
+}
+
+impl Feature {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::OnConflict => "ON CONFLICT",
+            Self::OnDuplicateKey => "ON DUPLICATE KEY",
+            Self::Merge => "MERGE",
+            Self::ForUpdate => "FOR UPDATE",
+            Self::Savepoint => "SAVEPOINT",
+            Self::LockTimeout => "lock_timeout",
+            Self::DeadlockTimeout => "deadlock_timeout",
+        }
+    }
+
+    /// Returns the setting that each transaction starts with. By default, PostgreSQL lets a deadlock block its keys for
+    /// a second. The settings are local, because a connection pool would pass those of a session on to other users.
+    pub fn setting(self) -> Option<&'static str> {
+        match self {
+            Self::LockTimeout => Some("SET LOCAL lock_timeout = 100"),
+            Self::DeadlockTimeout => Some("SET LOCAL deadlock_timeout = 10"),
+            _ => None,
+        }
+    }
+}
+
+/// A consistency model that an isolation level can promise, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Promise {
+    ReadUncommitted,
+    ReadCommitted,
+    SnapshotIsolation,
+    Serializable,
+}
+
+impl Promise {
+    /// Returns the name of the model.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadUncommitted => "read-uncommitted",
+            Self::ReadCommitted => "read-committed",
+            Self::SnapshotIsolation => "snapshot-isolation",
+            Self::Serializable => "serializable",
+        }
+    }
+}
+
+/// The software that a server runs.
+pub(super) struct Product {
+    /// The name and the version.
+    pub name: String,
+    /// True if `promises` comes from its documentation.
+    pub is_known: bool,
+    /// The promise of each of [`Isolation::ALL`].
+    pub promises: [Promise; 4],
+}
+
+impl Product {
+    /// Describes a server with the weakest usual promises, which are those of MySQL. Its REPEATABLE READ allows lost
+    /// updates and read skew in a transaction that writes.
+    pub fn unknown(name: String) -> Self {
+        use Promise::{ReadCommitted, ReadUncommitted, Serializable};
+        Self {
+            name,
+            is_known: false,
+            promises: [ReadUncommitted, ReadCommitted, ReadCommitted, Serializable],
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The SQL clients. `service` prepares a server, `session` runs transactions, and `statements` writes their SQL.
+//!
+//! The clients implement the two text protocols directly. General drivers would add about fifty crates to the build,
+//! and hide results that a test needs, such as a `COMMIT` that rolled back.
+
+mod dialect;
+#[cfg(feature = "mysql")]
+pub(crate) mod mysql;
+#[cfg(feature = "postgres")]
+pub(crate) mod postgres;
+mod service;
+mod session;
+mod statements;
+#[cfg(all(test, feature = "postgres", feature = "mysql"))]
+mod tests;
+mod wire;
+
+const WORKLOADS: &[(&str, &[&str])] = &[
+    ("append", &["txn"]),
+    ("rw-register", &["txn"]),
+    ("register", &["read", "write", "cas"]),
+    ("set", &["add", "read"]),
+    ("bank", &["transfer", "read"]),
+];
+
+/// Anomalies need transactions that overlap, so the default load is higher than for other systems.
+const RATE: f64 = 1_000.0;
+const KEYS: u32 = 10;
+const CLIENTS: u32 = 10;

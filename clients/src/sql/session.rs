@@ -1,0 +1,417 @@
+//! Runs each request of a workload as one transaction, and decides whether its failure is definite.
+//!
+//! A transaction has no effect unless its `COMMIT` is sent, so every failure before that is definite. Afterward, only
+//! the errors in [`Dialect::failed_commits`] are.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tribunal_maelstrom::{Body, ErrorCode, Value, json};
+
+use super::dialect::{Dialect, Feature, Promise};
+use super::service::is_replica;
+use super::statements::{Change, Row, is_plain};
+use super::wire::{Rows, SqlError, Wire};
+use crate::{Connection, Isolation};
+
+/// The share of the reads that lock their row. Locks prevent anomalies, so most reads take none.
+const LOCKING_SHARE: f64 = 0.1;
+
+/// The share of the statements that find their row by its secondary key.
+const SECONDARY_KEY_SHARE: f64 = 0.3;
+
+/// The share of the steps that a pause follows, so that transactions overlap even on a fast server.
+const PAUSE_SHARE: f64 = 0.25;
+const PAUSE_MS_MAX: u64 = 8;
+
+/// The decisions of the setup, which all sessions of a run share.
+pub(super) struct Plan {
+    pub workload: String,
+    pub level: Isolation,
+    pub promise: Promise,
+    pub tables: Vec<String>,
+    pub features: Vec<Feature>,
+    /// True if a client of a replica runs its read-only transactions there.
+    pub reads_replicas: bool,
+}
+
+/// The connections of one client.
+pub(super) struct Session {
+    dialect: &'static Dialect,
+    plan: Arc<Plan>,
+    wire: Box<dyn Wire>,
+    /// The client's own server if that is a replica. `wire` then leads to the primary.
+    replica: Option<Box<dyn Wire>>,
+    /// True if the current transaction runs on the replica.
+    is_on_replica: bool,
+    is_open: bool,
+    rng: ChaCha8Rng,
+    statements: Vec<String>,
+}
+
+/// The reason why a transaction ends without a commit.
+enum Abort {
+    Failed(SqlError),
+    /// The client itself ends it, with this response.
+    Response(Body),
+}
+
+impl From<SqlError> for Abort {
+    fn from(error: SqlError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+fn abort(code: ErrorCode, text: &str) -> Abort {
+    Abort::Response(Body::error(code, text))
+}
+
+fn invalid_request() -> Abort {
+    abort(ErrorCode::MALFORMED_REQUEST, "the request has an invalid key or value")
+}
+
+fn integer(value: Option<&Value>) -> Result<i64, Abort> {
+    value.and_then(Value::as_i64).ok_or_else(invalid_request)
+}
+
+fn key(value: Option<&Value>) -> Result<String, Abort> {
+    let key = value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    key.filter(|key| is_plain(key)).ok_or_else(invalid_request)
+}
+
+/// Returns a stored number. Anything else stays text, which the checker reports as a value that was never written.
+fn stored(text: &str) -> Value {
+    text.parse::<i64>().map_or_else(|_| text.into(), Value::from)
+}
+
+impl Session {
+    /// Creates a session whose variations derive from the seed of the run and the number of the client.
+    pub fn new(
+        dialect: &'static Dialect,
+        plan: Arc<Plan>,
+        wire: Box<dyn Wire>,
+        replica: Option<Box<dyn Wire>>,
+        (seed, client): (u64, u32),
+    ) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        rng.set_stream(client.into());
+        Self {
+            dialect,
+            plan,
+            wire,
+            replica,
+            is_on_replica: false,
+            is_open: true,
+            rng,
+            statements: Vec::new(),
+        }
+    }
+
+    async fn query(&mut self, sql: impl Into<String>) -> Result<Rows, SqlError> {
+        // Recorded first, so that the statement that timed out is included.
+        self.statements.push(sql.into());
+        let sql = self.statements.last_mut().expect("it was just added");
+        let replica = self.replica.as_mut().filter(|_| self.is_on_replica);
+        let result = replica.unwrap_or(&mut self.wire).query(sql).await;
+        match &result {
+            Ok(rows) if sql.starts_with("SELECT val") && rows.rows.len() == 1 => {
+                sql.extend([" -- ", &super::wire::printable(rows.value())]);
+            }
+            Ok(rows) if sql.starts_with("SELECT") => sql.push_str(&format!(" -- {} rows", rows.rows.len())),
+            Ok(rows) if sql.starts_with("UPDATE") && rows.affected == 0 => sql.push_str(" -- 0 rows"),
+            Ok(_) => {}
+            Err(error) => sql.push_str(&format!(" -- {error}")),
+        }
+        self.is_open &= !matches!(result, Err(SqlError::Connection(_)));
+        result
+    }
+
+    async fn transaction(&mut self, kind: &str, request: &Body) -> Body {
+        let steps = request.get("txn").and_then(Value::as_array);
+        let is_read_only = kind == "read" || steps.is_some_and(|steps| steps.iter().all(|step| step[0] == "r"));
+        self.is_on_replica = is_read_only && self.replica.is_some() && self.plan.reads_replicas;
+        let response = match self.begin_and_perform(kind, request).await {
+            Ok(response) => response,
+            Err(reason) => {
+                // Some errors of MySQL undo only their statement. Closing the connection also rolls back.
+                self.is_open = self.is_open && self.query("ROLLBACK").await.is_ok();
+                return match reason {
+                    Abort::Failed(error) => self.definite(&error),
+                    Abort::Response(response) => response,
+                };
+            }
+        };
+        match self.query("COMMIT").await {
+            Ok(_) => response,
+            Err(error) if error.is_one_of(self.dialect.failed_commits) => {
+                self.is_open = self.query("ROLLBACK").await.is_ok();
+                self.definite(&error)
+            }
+            Err(error) => {
+                self.is_open = false;
+                Body::error(ErrorCode::CRASH, format!("COMMIT failed: {error}"))
+            }
+        }
+    }
+
+    fn definite(&self, error: &SqlError) -> Body {
+        match error.is_one_of(self.dialect.conflicts) {
+            true => Body::error(ErrorCode::TXN_CONFLICT, error.to_string()),
+            false => Body::error(ErrorCode::TEMPORARILY_UNAVAILABLE, error.to_string()),
+        }
+    }
+
+    async fn begin_and_perform(&mut self, kind: &str, request: &Body) -> Result<Body, Abort> {
+        let (plan, mut level) = (Arc::clone(&self.plan), self.plan.level);
+        if self.is_on_replica || kind == "ready" {
+            level = level.min(self.dialect.replica_level_max);
+        }
+        if self.replica.is_some() && !self.is_on_replica {
+            self.statements.push("-- on the primary".to_owned());
+        }
+        let mut begin = (self.dialect.begin)(level);
+        if let Some(last) = begin.last_mut() {
+            // In the same message, to save round trips.
+            let settings = plan.features.iter().filter_map(|feature| feature.setting());
+            last.extend(settings.flat_map(|setting| ["; ", setting]));
+        }
+        for sql in begin {
+            self.query(sql).await?;
+        }
+        let (ok, field) = (Body::of_type(&format!("{kind}_ok")), |name| request.get(name));
+        match (plan.workload.as_str(), kind) {
+            (_, "ready" | "setup") => {}
+            ("append" | "rw-register", "txn") => {
+                let mut steps = field("txn")
+                    .and_then(Value::as_array)
+                    .ok_or_else(invalid_request)?
+                    .clone();
+                for step in &mut steps {
+                    self.step(&plan, step).await?;
+                    self.pause().await;
+                }
+                return Ok(ok.with("txn", steps));
+            }
+            ("register", "read") => {
+                let value = self.read(&plan, &key(field("key"))?).await?;
+                return Ok(ok.with("value", value.as_deref().map(stored)));
+            }
+            ("register", "write") => {
+                self.write(&plan, &key(field("key"))?, Change::Set(integer(field("value"))?))
+                    .await?;
+            }
+            ("register", "cas") => {
+                let update = self
+                    .row(&plan, &key(field("key"))?)
+                    .update(Change::Set(integer(field("to"))?));
+                if self
+                    .query(format!("{update} AND val = {}", integer(field("from"))?))
+                    .await?
+                    .affected
+                    == 0
+                {
+                    return Err(abort(ErrorCode::PRECONDITION_FAILED, "the register has another value"));
+                }
+            }
+            ("set", "add") => {
+                let element = integer(field("element"))?;
+                let insert = self.row(&plan, &element.to_string()).insert(Change::Set(element));
+                self.query(insert).await?;
+            }
+            ("set", "read") => {
+                let rows = self.query(format!("SELECT val FROM {}", plan.tables[0])).await?.rows;
+                return Ok(ok.with(
+                    "value",
+                    Value::from_iter(rows.iter().flatten().map(|text| stored(text))),
+                ));
+            }
+            ("bank", "transfer") => {
+                let amount = integer(field("amount"))?;
+                self.deposit(&plan, &key(field("from"))?, amount.saturating_neg())
+                    .await?;
+                self.pause().await;
+                self.deposit(&plan, &key(field("to"))?, amount).await?;
+            }
+            ("bank", "read") => return Ok(ok.with("value", self.balances(&plan).await?)),
+            _ => {
+                return Err(abort(
+                    ErrorCode::NOT_SUPPORTED,
+                    "the SQL client does not have this function",
+                ));
+            }
+        }
+        Ok(ok)
+    }
+
+    /// Performs a step of a transaction, and fills in its result.
+    async fn step(&mut self, plan: &Plan, step: &mut Value) -> Result<(), Abort> {
+        let Some([function, name, value]) = step.as_array_mut().map(Vec::as_mut_slice) else {
+            return Err(invalid_request());
+        };
+        let name = key(Some(name))?;
+        match function.as_str() {
+            Some("append") => self.write(plan, &name, Change::Append(integer(Some(value))?)).await?,
+            Some("w") => self.write(plan, &name, Change::Set(integer(Some(value))?)).await?,
+            Some("r") if plan.workload == "append" => {
+                let list = self.read(plan, &name).await?;
+                *value = Value::from_iter(list.iter().flat_map(|list| list.split(',')).map(stored));
+            }
+            Some("r") => *value = self.read(plan, &name).await?.as_deref().map(stored).into(),
+            _ => return Err(invalid_request()),
+        }
+        Ok(())
+    }
+
+    fn row<'a>(&mut self, plan: &'a Plan, key: &'a str) -> Row<'a> {
+        let index = key.bytes().map(usize::from).sum::<usize>() % plan.tables.len();
+        Row {
+            table: &plan.tables[index],
+            key,
+            column: if self.rng.random_bool(SECONDARY_KEY_SHARE) {
+                "sk"
+            } else {
+                "id"
+            },
+        }
+    }
+
+    /// Returns the value of a key. If the server wrongly has several rows for it, their values form a list.
+    async fn read(&mut self, plan: &Plan, key: &str) -> Result<Option<String>, Abort> {
+        let may_lock = plan.features.contains(&Feature::ForUpdate) && !self.is_on_replica;
+        let select = self
+            .row(plan, key)
+            .select(self.rng.random_bool(LOCKING_SHARE) && may_lock);
+        let rows = self.query(select).await?.rows;
+        Ok((!rows.is_empty()).then(|| rows.concat().join(",")))
+    }
+
+    /// Changes a row, or inserts it, in one of the ways that the server supports.
+    async fn write(&mut self, plan: &Plan, key: &str, change: Change) -> Result<(), Abort> {
+        let row = self.row(plan, key);
+        let is_way = |feature: &Feature| *feature != Feature::ForUpdate && feature.setting().is_none();
+        let ways: Vec<Feature> = plan.features.iter().copied().filter(is_way).collect();
+        // The last choice is an update and an insert, which every server has.
+        let way = ways.get(self.rng.random_range(0..=ways.len())).copied();
+        let written = match way.and_then(|way| row.upsert(way, change)) {
+            Some(upsert) => self.query(upsert).await?,
+            None => {
+                self.update_or_insert(row, change, way == Some(Feature::Savepoint))
+                    .await?
+            }
+        };
+        match written.affected {
+            0 => Err(abort(
+                ErrorCode::TXN_CONFLICT,
+                "a concurrent transaction inserted the row",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn update_or_insert(&mut self, row: Row<'_>, change: Change, has_savepoint: bool) -> Result<Rows, SqlError> {
+        if has_savepoint {
+            self.query("SAVEPOINT s").await?;
+        }
+        let updated = self.query(row.update(change)).await?;
+        if updated.affected > 0 {
+            return Ok(updated);
+        }
+        match self.query(row.insert(change)).await {
+            Err(error) if has_savepoint && error.is_one_of(self.dialect.duplicate_key) => {
+                self.query("ROLLBACK TO SAVEPOINT s").await?;
+                self.query(row.update(change)).await
+            }
+            inserted => inserted,
+        }
+    }
+
+    /// Returns true, half of the time, if the level keeps a bank correct across separate statements.
+    fn splits_statement(&mut self) -> bool {
+        self.plan.promise >= Promise::SnapshotIsolation && self.rng.random()
+    }
+
+    async fn deposit(&mut self, plan: &Plan, account: &str, amount: i64) -> Result<(), Abort> {
+        let mut change = Change::Add(amount);
+        if self.splits_statement() {
+            let balance = self
+                .read(plan, account)
+                .await?
+                .map_or(Ok(0), |text| text.parse::<i64>());
+            // The next read reports a balance that is not a number.
+            change = balance.map_or(change, |balance| Change::Set(balance.saturating_add(amount)));
+        }
+        self.write(plan, account, change).await
+    }
+
+    async fn balances(&mut self, plan: &Plan) -> Result<Value, Abort> {
+        let parts: &[&str] = if self.splits_statement() {
+            &[" WHERE id < '4'", " WHERE id >= '4'"]
+        } else {
+            &[""]
+        };
+        let mut balances = json!({});
+        for part in parts {
+            for row in self
+                .query(format!("SELECT id, val FROM {}{part}", plan.tables[0]))
+                .await?
+                .rows
+            {
+                if let [account, balance] = &row[..] {
+                    balances[account] = stored(balance);
+                }
+            }
+            self.pause().await;
+        }
+        Ok(balances)
+    }
+
+    async fn pause(&mut self) {
+        if self.rng.random_bool(PAUSE_SHARE) {
+            let time = self.rng.random_range(1..=PAUSE_MS_MAX);
+            self.statements.push(format!("-- pause for {time} ms"));
+            tokio::time::sleep(Duration::from_millis(time)).await;
+        }
+    }
+
+    /// Returns one line for each row of the tables.
+    async fn rows(&mut self) -> Result<Vec<String>, SqlError> {
+        let (plan, mut lines) = (Arc::clone(&self.plan), Vec::new());
+        let columns = if plan.workload == "set" { "val" } else { "id, val" };
+        for table in &plan.tables {
+            let rows = self.query(format!("SELECT {columns} FROM {table}")).await?.rows;
+            lines.extend(rows.iter().map(|row| row.join(" ")));
+        }
+        Ok(lines)
+    }
+}
+
+impl Connection for Session {
+    fn call<'a>(&'a mut self, request: &'a Body) -> BoxFuture<'a, Body> {
+        Box::pin(async move {
+            let probed = match request.kind().unwrap_or_default() {
+                "leader" => {
+                    let role = is_replica(self.dialect, &mut *self.wire).await;
+                    role.map(|is_replica| Body::of_type("leader_ok").with("leader", !is_replica))
+                }
+                "holds" => self
+                    .rows()
+                    .await
+                    .map(|rows| Body::of_type("holds_ok").with("value", rows)),
+                kind => return self.transaction(kind, request).await,
+            };
+            self.is_open &= probed.is_ok();
+            probed.unwrap_or_else(|error| self.definite(&error))
+        })
+    }
+
+    fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    fn take_statements(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.statements)
+    }
+}

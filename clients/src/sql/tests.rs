@@ -1,0 +1,129 @@
+//! The outcomes of transactions on a scripted connection, and the protocols on arbitrary bytes. `tests/e2e/sql.rs`
+//! uses real servers.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tokio::io::BufReader;
+use tribunal_maelstrom::Body;
+
+use super::dialect::{Dialect, Promise};
+use super::session::{Plan, Session};
+use super::wire::{Rows, SqlError, Wire, broken};
+use super::{mysql, postgres};
+use crate::net::Stream;
+use crate::{Connection as _, Isolation};
+
+/// Fails the statements that start with a word: with a code, or else by losing the connection.
+struct FailingWire(&'static str, Option<&'static str>);
+
+impl Wire for FailingWire {
+    fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        let result = match self.1 {
+            _ if !sql.starts_with(self.0) => Ok(Rows::default()),
+            Some(code) => Err(SqlError::server(code, b"scripted")),
+            None => Err(broken("cut")),
+        };
+        Box::pin(async { result })
+    }
+}
+
+/// Returns whether the failure of an insert is definite, and the first word of the last statement.
+async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String) {
+    let plan = Plan {
+        workload: "set".to_owned(),
+        level: Isolation::Serializable,
+        promise: Promise::Serializable,
+        tables: vec!["t".to_owned()],
+        features: Vec::new(),
+        reads_replicas: false,
+    };
+    let mut session = Session::new(dialect, Arc::new(plan), Box::new(wire), None, (1, 1));
+    let response = session.call(&Body::of_type("add").with("element", 1)).await;
+    let is_definite = response.as_error().expect("it fails").0.is_definite();
+    assert!(
+        is_definite || !session.is_open(),
+        "the state of the transaction is unknown"
+    );
+    let last = session.take_statements().pop().unwrap();
+    (is_definite, last.split(' ').next().unwrap().to_owned())
+}
+
+#[tokio::test]
+async fn only_listed_errors_of_a_commit_are_definite() {
+    for (dialect, definite, indeterminate) in [
+        (
+            &postgres::DIALECT,
+            "40001 40P01 23505 25006 25P02",
+            "40003 57P01 08006 XX000",
+        ),
+        (&mysql::DIALECT, "1213 1020 1047", "1180 1205 1317 1053"),
+    ] {
+        for code in definite
+            .split(' ')
+            .chain(indeterminate.split(' '))
+            .map(Some)
+            .chain([None])
+        {
+            let expected = code.is_some_and(|code| definite.contains(code));
+            assert_eq!(
+                outcome(dialect, FailingWire("COMMIT", code)).await.0,
+                expected,
+                "{code:?}"
+            );
+            let last = if code.is_some() { "ROLLBACK" } else { "INSERT" };
+            assert_eq!(
+                outcome(dialect, FailingWire("INSERT", code)).await,
+                (true, last.to_owned())
+            );
+        }
+    }
+}
+
+/// Returns a connection on which the server sends these bytes and then closes it.
+fn replying(bytes: &[u8]) -> BufReader<Stream> {
+    BufReader::new(Box::new(tokio::io::join(
+        std::io::Cursor::new(bytes.to_vec()),
+        tokio::io::sink(),
+    )))
+}
+
+#[tokio::test]
+async fn a_commit_that_postgresql_rolled_back_is_an_error() {
+    let mut wire = postgres::wire::PostgresWire(replying(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
+    assert!(wire.query("COMMIT").await.unwrap_err().is_one_of(&["25P02"]));
+}
+
+#[tokio::test]
+async fn a_damaged_response_never_panics_and_a_truncated_one_is_an_error() {
+    type Open = fn(BufReader<Stream>) -> Box<dyn Wire>;
+    let cases: [(&[u8], Open); 2] = [
+        (
+            b"D\0\0\0\x11\0\x02\0\0\0\x031,2\xff\xff\xff\xffC\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I",
+            |stream| Box::new(postgres::wire::PostgresWire(stream)),
+        ),
+        (
+            b"\x01\0\0\x01\x02\x01\0\0\x02a\x01\0\0\x03b\x01\0\0\x04\xfe\x05\0\0\x05\x031,2\xfb\x01\0\0\x06\xfe",
+            |stream| Box::new(mysql::wire::MysqlWire { stream, sequence: 0 }),
+        ),
+    ];
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    for (response, open) in cases {
+        assert_eq!(
+            open(replying(response)).query("").await.unwrap().rows,
+            [["1,2", "NULL"]]
+        );
+        for length in 0..response.len() {
+            assert!(open(replying(&response[..length])).query("").await.is_err(), "{length}");
+        }
+        for _ in 0..2_000 {
+            let mut damaged = response.to_vec();
+            for _ in 0..3 {
+                damaged[rng.random_range(0..response.len())] = rng.random();
+            }
+            drop(open(replying(&damaged)).query("").await);
+        }
+    }
+}

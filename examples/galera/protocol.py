@@ -1,1 +1,0 @@
-../../worlds/process/systems/protocol.py

@@ -1,0 +1,227 @@
+//! Servers that are already running, which a built-in client reaches through their URLs. They get no faults.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use futures_util::future::LocalBoxFuture;
+use itertools::Itertools as _;
+use tribunal_clients::{Api, BuiltInClient, Endpoint, Options, Url};
+use tribunal_history::{Fault, FaultKind, NodeId, Property};
+use tribunal_nemesis::{Effect, FaultError, Target};
+use tribunal_reports::shell_word;
+use tribunal_workload::FaultyClient;
+use tribunal_world::{TaskLost, World};
+use tribunal_world_process::{Harness, MessageClient, ToolEnv};
+
+use super::{
+    ActiveRun, Capabilities, DiskModel, Driver, Feature, Leadership, SystemTraits, command_on, directory_name,
+};
+use crate::built_in::ClientChoice;
+use crate::extensions::Extensions;
+use crate::phases::Phases;
+use crate::settings::values::WorldName;
+use crate::spec::RunSpec;
+use crate::threads::on_own_thread;
+use crate::verdict::Observations;
+use crate::{Registry, RunConfig, Stage, block_on};
+
+const NO_FAULTS: &str = "Tribunal cannot inject faults into a server that --url names; describe it in a system file";
+
+/// The servers that `--url` names. They are the nodes n1, n2 and so on.
+#[derive(Clone, Debug)]
+pub struct Servers {
+    api: &'static Api,
+    urls: Vec<Url>,
+}
+
+impl Servers {
+    pub(super) fn new(config: &RunConfig) -> anyhow::Result<Self> {
+        let urls: Vec<Url> = config
+            .url
+            .iter()
+            .map(|url| url.0.clone())
+            .try_collect()
+            .context("--url")?;
+        let apis: Vec<&Api> = urls.iter().map(Api::of).try_collect().context("--url")?;
+        ensure!(
+            apis.iter().map(|api| api.name).all_equal(),
+            "all URLs must have the same scheme"
+        );
+        ensure!(
+            matches!(config.world, WorldName::Process),
+            "--url cannot be simulated; remove --world"
+        );
+        ensure!(
+            config.nodes.is_none_or(|nodes| usize::from(nodes) == urls.len()),
+            "each --url is one node; remove --nodes"
+        );
+        ensure!(
+            config.nemesis.as_deref().is_none_or(|faults| faults == "none"),
+            NO_FAULTS
+        );
+        Ok(Self { api: apis[0], urls })
+    }
+
+    fn endpoints(&self) -> Vec<Endpoint> {
+        Vec::from_iter(self.urls.iter().cloned().map(|url| Endpoint { url, node: None }))
+    }
+
+    async fn run(&self, run: ActiveRun<'_>) -> Observations {
+        let mut seen = Observations::default();
+        let client = &run.built_in.expect("the traits name a built-in client").client;
+        run.progress.stage(Stage::Start);
+        // Not interrupted: an abandoned statement could create a table after the run has removed its tables.
+        let set_up = async {
+            client.open(self.endpoints())?;
+            client.set_up().await
+        };
+        match set_up.await {
+            Ok(()) => {
+                let (spec, env) = (run.refined_spec(), run.env.clone());
+                let world = ServerWorld {
+                    spec: &spec,
+                    env,
+                    client,
+                };
+                seen.started = true;
+                Phases::of(ActiveRun { spec: &spec, ..run }, &world)
+                    .run(run.schedule, &mut seen)
+                    .await;
+            }
+            Err(error) => seen.harness_errors.push(error.to_string()),
+        }
+        seen
+    }
+}
+
+impl Driver for Servers {
+    fn traits(&self) -> SystemTraits {
+        let mut traits = SystemTraits::new(self.urls.iter().join(", "));
+        (traits.leadership, traits.disk) = (Leadership::Ignored, DiskModel::Unknown);
+        let (api, options) = (self.api, Options::default());
+        traits.use_client(ClientChoice { api, options });
+        traits
+    }
+
+    fn apply_system_file(&self, config: &mut RunConfig, _registry: &mut Registry) -> anyhow::Result<Extensions> {
+        config
+            .workload
+            .get_or_insert_with(|| self.api.workloads[0].0.to_owned());
+        Ok(Extensions::default())
+    }
+
+    /// Logs in, so that a wrong password or a missing permission is an error before the run starts.
+    fn probe(&self, config: &RunConfig, seed: u64) -> anyhow::Result<Capabilities> {
+        let options = Options {
+            seed,
+            workload: config.workload.clone().unwrap_or_default(),
+            isolation: config.isolation_level(),
+            ..Options::default()
+        };
+        let client = BuiltInClient::new(self.api, options, None);
+        client.open(self.endpoints())?;
+        let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
+        capabilities.system.title = on_own_thread(|| block_on(client.check()))??;
+        let defaults = &mut capabilities.defaults;
+        defaults.use_load_of(self.api);
+        defaults.nodes = u16::try_from(self.urls.len()).context("there are too many URLs")?;
+        (defaults.nemesis, defaults.workload_chooses_faults) = ("none", false);
+        let missing = &mut capabilities.missing_features;
+        missing.insert(Feature::Triggers, NO_FAULTS.to_owned());
+        missing.insert(
+            Feature::SnapshotSettings,
+            "--url does not take snapshot settings".to_owned(),
+        );
+        missing.insert(Feature::CustomParts, "needs a system file instead of --url".to_owned());
+        Ok(capabilities)
+    }
+
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
+        Box::pin(async move { (self.run(run).await, Vec::new()) })
+    }
+
+    fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
+        let urls = self
+            .urls
+            .iter()
+            .map(|url| format!(" --url {}", shell_word(&url.to_string())));
+        let again = format!("{}{} --repeat 10", command_on("run --from", dir), urls.format(""));
+        (
+            directory_name(dir),
+            vec![again, command_on("check", dir), spec.record.command()],
+        )
+    }
+}
+
+struct ServerWorld<'a> {
+    spec: &'a RunSpec,
+    env: ToolEnv,
+    client: &'a Arc<BuiltInClient>,
+}
+
+impl World for ServerWorld<'_> {
+    type Env = ToolEnv;
+    type Client = FaultyClient<MessageClient>;
+    type Target = NoFaults;
+
+    fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.spec.cluster.nodes).map(NodeId).collect()
+    }
+
+    fn env(&self) -> &ToolEnv {
+        &self.env
+    }
+
+    fn target(&self) -> NoFaults {
+        NoFaults(self.nodes())
+    }
+
+    fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
+        let client = MessageClient::built_in(Arc::clone(self.client), usize::from(node.0) - 1, node, number);
+        (self.env.clone(), FaultyClient::new(client, self.spec.config.lie))
+    }
+
+    fn spawn<T>(&self, _number: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>
+    where
+        T: Future + Send + 'static,
+        T::Output: Send + 'static,
+    {
+        let handle = Harness::current().spawn("a client", task);
+        async move { handle.await.map_err(|_| TaskLost) }
+    }
+}
+
+/// Nodes that support no fault.
+struct NoFaults(Vec<NodeId>);
+
+impl Target for NoFaults {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.0.clone()
+    }
+
+    fn abilities(&self) -> BTreeSet<FaultKind> {
+        BTreeSet::new()
+    }
+
+    async fn leader(&mut self) -> Option<NodeId> {
+        None
+    }
+
+    async fn start(&mut self, _: &Fault, _: &[NodeId]) -> Result<(), FaultError> {
+        Err(FaultError(NO_FAULTS.to_owned()))
+    }
+
+    async fn effect(&mut self, _: &Fault, _: &[NodeId]) -> Effect {
+        Effect::NotYet(NO_FAULTS.to_owned())
+    }
+
+    async fn stop(&mut self, _: &Fault, _: &[NodeId]) -> Result<(), FaultError> {
+        Ok(())
+    }
+
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        Ok(())
+    }
+}
