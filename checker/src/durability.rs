@@ -226,7 +226,7 @@ fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
     let mut deleted = HashSet::new();
     for (index, operation) in operations.iter().enumerate() {
         let key = fields::key(operation);
-        if operation.function == "delete" {
+        if matches!(operation.function.as_str(), "delete" | "remove") {
             deleted.insert(key);
         }
         if !phases.is_due(operation) {

@@ -9,7 +9,7 @@ use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
 use crate::eventual::{self, Replicated};
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
-use crate::maelstrom::{self, Broadcast, Echo, GCounter, GSet, Guarantee, Kafka, PnCounter};
+use crate::maelstrom::{self, Broadcast, DurableLog, Echo, GCounter, GSet, Guarantee, Kafka, Listing, PnCounter};
 use crate::objects::check_by;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
@@ -153,10 +153,12 @@ static ALL: &[Specification] = &[
         property: None,
         sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
     },
+    guarantee::<Listing>(),
     Specification {
         sensitivity: locks::sensitivity,
         ..offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::check)
     },
+    guarantee::<DurableLog>(),
     offline(
         transactions::LONG_FORK,
         "transactions that write one register, or read several from one snapshot",

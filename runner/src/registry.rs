@@ -32,6 +32,8 @@ impl Default for Registry {
             registry.add_workload(workload);
         }
         registry.add_workload(tribunal_workload::RwRegister::default());
+        registry.add_workload(tribunal_workload::Log);
+        registry.add_workload(tribunal_workload::Listing);
         for specification in tribunal_checker::specifications() {
             registry.add_check(*specification);
         }

@@ -19,6 +19,7 @@ mod extensions;
 mod harness_errors;
 mod images;
 mod lifecycle;
+mod log;
 mod maelstrom;
 mod models;
 mod monitoring;

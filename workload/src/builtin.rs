@@ -60,7 +60,10 @@ impl definition::Workload for Workload {
     }
 
     fn profile(&self) -> Profile {
-        let mut profile = Profile::default();
+        let mut profile = Profile {
+            is_built_in: true,
+            ..Profile::default()
+        };
         match self {
             Self::Lease => {
                 profile.default_faults = Some("pause");

@@ -11,6 +11,9 @@
 //! | 23% | read, compare-and-set | one of the contended keys |
 //! | 15% | read, compare-and-set, read | any |
 //!
+//! If a client can create and remove keys, a quarter of its sequences instead do one of these to a further key, and then
+//! read it. Only that key is absent more than once, which makes it slower to check than the others.
+//!
 //! While its requests time out, a client mostly writes to the first key. Otherwise few writes would reach a node that
 //! is cut off, and a write that is applied late or twice would have nothing to overwrite. Such writes land when the
 //! fault ends, so the client then reads that key many times in a row, and reads its own key before overwriting it.
@@ -37,10 +40,29 @@ const CAREFUL_WRITES: u32 = 4;
 /// Number of reads by which a client may differ from the requested share before it corrects that.
 const READ_SLACK: f64 = 2.0;
 
+/// The key that clients create and remove, and the share of the sequences that use it.
+const TRANSIENT_KEY: &str = "transient";
+const TRANSIENT_SHARE: f64 = 0.25;
+
 /// A generator of operations on registers.
 pub(crate) trait Registers: Generator {
     /// Makes a compare-and-set that expects the value that this client saw last, or a write if that is not possible.
     fn update(&mut self, key: &str) -> Op;
+
+    /// Returns true if the client supports the next two operations.
+    fn can_create_and_remove(&self) -> bool {
+        false
+    }
+
+    /// Makes a write that succeeds only if the key is absent.
+    fn create(&mut self, key: &str) -> Op {
+        self.write(key)
+    }
+
+    /// Makes an unconditional delete.
+    fn remove(&mut self, key: &str) -> Op {
+        self.write(key)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +70,8 @@ enum Action {
     Read,
     Write,
     Update,
+    Create,
+    Remove,
 }
 
 /// Chooses the operations and keys of another generator.
@@ -122,6 +146,16 @@ impl<G: Registers> ContentionGenerator<G> {
 
 impl<G: Registers> Generator for ContentionGenerator<G> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
+        let may_be_transient = self.pending.is_empty() && !self.has_timed_out && self.registers.can_create_and_remove();
+        if may_be_transient && rng.random_bool(TRANSIENT_SHARE) {
+            let change = if rng.random_ratio(2, 3) {
+                Action::Create
+            } else {
+                Action::Remove
+            };
+            self.key = TRANSIENT_KEY.to_owned();
+            self.pending.extend([change, Action::Read]);
+        }
         if self.pending.is_empty() {
             let (key, actions) = self.draw_sequence(rng);
             self.key = key_name(key);
@@ -134,6 +168,8 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
         match self.pending.pop_front() {
             Some(Action::Write) => self.registers.write(&self.key),
             Some(Action::Update) => self.registers.update(&self.key),
+            Some(Action::Create) => self.registers.create(&self.key),
+            Some(Action::Remove) => self.registers.remove(&self.key),
             Some(Action::Read) | None => self.registers.read(&self.key),
         }
     }

@@ -146,6 +146,9 @@ pub struct Profile {
     pub recovery_time: Duration,
     /// True if a run has tested too little unless every final read succeeds.
     pub needs_final_reads: bool,
+    /// True if a system file's client can run the workload only if the file lists its functions.
+    #[doc(hidden)]
+    pub is_built_in: bool,
 }
 
 impl Default for Profile {
@@ -160,6 +163,7 @@ impl Default for Profile {
             checks_liveness: true,
             recovery_time: Duration::ZERO,
             needs_final_reads: true,
+            is_built_in: false,
         }
     }
 }

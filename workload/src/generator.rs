@@ -139,6 +139,11 @@ pub trait Generator: Send + 'static {
         Duration::ZERO
     }
 
+    /// Returns true if the success of `op` shows that the store accepts writes.
+    fn is_write(&self, op: &Op) -> bool {
+        op.access != Access::Read
+    }
+
     /// Returns the keys that an operation accesses.
     fn touched(&self, op: &Op) -> Vec<String> {
         vec![op.key.clone()]

@@ -27,8 +27,10 @@ pub mod kubernetes;
 pub mod lease;
 #[doc(hidden)]
 pub mod lie;
+mod listing;
 #[doc(hidden)]
 pub mod lock;
+mod log;
 #[doc(hidden)]
 pub mod maelstrom;
 #[doc(hidden)]
@@ -59,7 +61,11 @@ pub use lease::Leases;
 #[doc(hidden)]
 pub use lie::{FaultyClient, Lie};
 #[doc(hidden)]
+pub use listing::Listing;
+#[doc(hidden)]
 pub use lock::Locks;
+#[doc(hidden)]
+pub use log::Log;
 #[doc(hidden)]
 pub use messages::{Function, MessageSettings, Messages};
 pub use recorder::{Completion, Recorder, Reply};
@@ -72,6 +78,10 @@ pub use rw_register::RwRegister;
 pub use session::{Counts, Settings, Worker};
 #[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+
+/// The names and the functions of the built-in workloads that the released enum [`Workload`] has no variant for.
+#[doc(hidden)]
+pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[(Log::NAME, Log::FUNCTIONS), (Listing::NAME, Listing::FUNCTIONS)];
 
 // Released names.
 #[doc(hidden)]

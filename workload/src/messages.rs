@@ -8,6 +8,7 @@
 //! | `register` | `read {key}` | `read_ok {value}`, or error 20 for a key without a value | lin-kv |
 //! | | `write {key, value}` | `write_ok` | |
 //! | | `cas {key, from, to}` | `cas_ok`, or error 20 or 22 | |
+//! | | `create {key, value}`, `remove {key}` | `create_ok` or error 21, `remove_ok` | |
 //! | `set` | `add {element}`, `read` | `add_ok`, `read_ok {value: […]}` | g-set |
 //! | `counter` | `add {delta}`, `read` | `add_ok`, `read_ok {value}` | pn-counter |
 //! | `queue` | `enqueue {value}`, `dequeue` | `enqueue_ok`, `dequeue_ok {value}`, null if it is empty | |
@@ -50,7 +51,28 @@ pub struct Function {
     weight: u32,
 }
 
-const fn reads(name: &'static str, weight: u32) -> Function {
+impl Function {
+    pub(crate) const fn optional(self) -> Self {
+        Self {
+            is_optional: true,
+            ..self
+        }
+    }
+
+    /// Returns the name of one of the functions, drawn by their weights.
+    pub(crate) fn draw(functions: &[Self], rng: &mut ChaCha8Rng) -> Option<&'static str> {
+        let total: u32 = functions.iter().map(|function| function.weight).sum();
+        let mut draw = rng.random_range(0..total.max(1));
+        let drawn = functions.iter().find(|function| {
+            let is_drawn = draw < function.weight;
+            draw = draw.saturating_sub(function.weight);
+            is_drawn
+        });
+        drawn.map(|function| function.name)
+    }
+}
+
+pub(crate) const fn reads(name: &'static str, weight: u32) -> Function {
     Function {
         name,
         access: Access::Read,
@@ -59,7 +81,7 @@ const fn reads(name: &'static str, weight: u32) -> Function {
     }
 }
 
-const fn writes(name: &'static str, weight: u32) -> Function {
+pub(crate) const fn writes(name: &'static str, weight: u32) -> Function {
     Function {
         access: Access::Write,
         ..reads(name, weight)
@@ -68,27 +90,21 @@ const fn writes(name: &'static str, weight: u32) -> Function {
 
 /// Reads of a whole set are long, so they are rare.
 const SET: [Function; 2] = [reads("read", 3), writes("add", 97)];
-const REGISTER: [Function; 3] = [
+/// Only [`ContentionGenerator`](crate::contended::ContentionGenerator) sends `create` and `remove`.
+const REGISTER: [Function; 5] = [
     reads("read", 50),
     writes("write", 30),
-    Function {
-        is_optional: true,
-        ..writes("cas", 20)
-    },
+    writes("cas", 20).optional(),
+    writes("create", 0).optional(),
+    writes("remove", 0).optional(),
 ];
 const COUNTER: [Function; 2] = [reads("read", 50), writes("add", 50)];
 const QUEUE: [Function; 4] = [
     writes("enqueue", 60),
     writes("dequeue", 40),
     // These two replace `dequeue`. An `ack` follows each `receive` of a value, so it is never drawn.
-    Function {
-        is_optional: true,
-        ..reads("receive", 40)
-    },
-    Function {
-        is_optional: true,
-        ..writes("ack", 0)
-    },
+    reads("receive", 40).optional(),
+    writes("ack", 0).optional(),
 ];
 const UNIQUE_IDS: [Function; 1] = [writes("generate", 1)];
 const APPEND: [Function; 1] = [writes("txn", 1)];
@@ -257,7 +273,7 @@ impl Messages {
 
     fn supports(&self, function: &str) -> bool {
         let functions = self.settings.functions.as_ref();
-        let is_default = !["receive", "ack"].contains(&function);
+        let is_default = !["receive", "ack", "create", "remove"].contains(&function);
         functions.map_or(is_default, |functions| functions.contains(function))
     }
 
@@ -386,6 +402,22 @@ fn total(accounts: &Value) -> i64 {
 }
 
 impl Registers for Messages {
+    fn can_create_and_remove(&self) -> bool {
+        self.supports("create") && self.supports("remove")
+    }
+
+    fn create(&mut self, key: &str) -> Op {
+        let value = self.values.fresh();
+        let input = Value::map([("key", key.into()), ("expect", Value::Null), ("value", value.into())]);
+        let body = Body::of_type("create").with("key", self.wire_key(key));
+        self.op("cas", key, input, body.with("value", value))
+    }
+
+    fn remove(&mut self, key: &str) -> Op {
+        let body = Body::of_type("remove").with("key", self.wire_key(key));
+        self.op("remove", key, Value::map([("key", key.into())]), body)
+    }
+
     fn update(&mut self, key: &str) -> Op {
         match self.seen.get(key).copied() {
             Some(expect) if self.supports("cas") => self.swap(key, expect),
@@ -405,15 +437,9 @@ impl Generator for Messages {
             self.supports(function.name) && is_read.is_none_or(|is_read| is_read == reads)
         };
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
-        let total: u32 = there.iter().map(|function| function.weight).sum();
-        let mut draw = rng.random_range(0..total.max(1));
-        let drawn = there.iter().find(|function| {
-            let is_drawn = draw < function.weight;
-            draw = draw.saturating_sub(function.weight);
-            is_drawn
-        });
+        let drawn = Function::draw(&there, rng);
         let key = self.any_key(rng);
-        match (self.workload, drawn.map_or("read", |function| function.name)) {
+        match (self.workload, drawn.unwrap_or("read")) {
             (Workload::Append, _) => self.any_txn(rng),
             (Workload::Bank, _) if self.opening_total.is_none() => self.read(&key),
             (Workload::Bank, "transfer") => self.any_transfer(rng),

@@ -11,7 +11,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env, Purpose, Stream};
 use tribunal_history::{Cause, CauseCode, MemberId, ProcessId, Revision, Term, Value};
 use tribunal_proto::etcdserverpb::ResponseHeader;
 
-use crate::classify::{Access, classify};
+use crate::classify::classify;
 use crate::client::{Client, Failure, Response};
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op};
 use crate::recorder::{Completion, Recorder, Reply};
@@ -257,7 +257,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
                 self.retired = true;
             }
         }
-        if op.access != Access::Read && matches!(completion, Completion::Ok(_)) {
+        if generator.is_write(op) && matches!(completion, Completion::Ok(_)) {
             self.worker
                 .recorder
                 .write_acknowledged(self.worker.client.node(), began);

@@ -30,10 +30,7 @@ impl Guarantee for Kafka {
     const PROPERTY: (&'static str, &'static str) = ("kafka", "Logs keep every message in order");
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        let mut logs = Logs::default();
-        for operation in &history.operations {
-            logs.parse(operation)?;
-        }
+        let mut logs = Logs::parse(Self::NAME, history)?;
         let (mut acknowledged, mut unseen) = (0, 0);
         for (key, log) in &mut logs.0 {
             log.check_offsets(key, found);
@@ -74,14 +71,15 @@ impl Guarantee for Kafka {
 
 /// The log of each key.
 #[derive(Default)]
-struct Logs<'a>(BTreeMap<String, Log<'a>>);
+pub(super) struct Logs<'a>(pub BTreeMap<String, Log<'a>>);
 
 /// The operations on one key, in order of invocation.
 #[derive(Default)]
-struct Log<'a> {
+pub(super) struct Log<'a> {
     /// Each message that was sent, with its offset if it was acknowledged.
     sends: Vec<(&'a Value, Option<i64>, &'a Operation)>,
-    polls: Vec<Poll<'a>>,
+    /// The results of `poll` and `consume`.
+    pub polls: Vec<Poll<'a>>,
     /// Offsets that may have been committed.
     commits: Vec<(i64, &'a Operation)>,
     /// Offsets that were listed as committed.
@@ -89,15 +87,15 @@ struct Log<'a> {
     /// The message at each offset, with the first operation that shows it.
     messages: BTreeMap<i64, (&'a Value, &'a Operation)>,
     /// The first poll that returned each offset.
-    polled: BTreeMap<i64, &'a Operation>,
+    pub polled: BTreeMap<i64, &'a Operation>,
 }
 
 /// The result of a successful poll for one key.
-struct Poll<'a> {
-    operation: &'a Operation,
+pub(super) struct Poll<'a> {
+    pub operation: &'a Operation,
     /// The requested offset, if it was recorded.
-    from: Option<i64>,
-    messages: Vec<(i64, &'a Value)>,
+    pub from: Option<i64>,
+    pub messages: Vec<(i64, &'a Value)>,
 }
 
 /// Returns the entries of a map; null has none.
@@ -125,9 +123,19 @@ impl<'a> Logs<'a> {
         self.0.entry(key.to_owned()).or_default()
     }
 
-    fn parse(&mut self, operation: &'a Operation) -> Result<(), ParseOperation> {
+    /// Sorts the operations by key. Errors name the `specification`.
+    pub fn parse(specification: &'static str, history: &History<'a>) -> Result<Self, ParseOperation> {
+        let mut logs = Self::default();
+        for operation in &history.operations {
+            logs.add(specification, operation)?;
+        }
+        Ok(logs)
+    }
+
+    fn add(&mut self, specification: &'static str, operation: &'a Operation) -> Result<(), ParseOperation> {
+        const MESSAGES: &str = "\"messages\", a list of [offset, message] for each key";
         const OFFSETS: &str = "\"offsets\", an integer for each key";
-        let fields = Fields::named(Kafka::NAME, operation);
+        let fields = Fields::named(specification, operation);
         let (input, output) = (&operation.input, &operation.output);
         match operation.function.as_str() {
             "send" | "poll" | "txn" if steps(input).is_some() => {
@@ -146,7 +154,13 @@ impl<'a> Logs<'a> {
             "poll" if fields.is_done() => {
                 let requested = offsets(input).ok_or_else(|| fields.wrong_input(OFFSETS))?;
                 let parsed = self.parse_poll(operation, &requested, output.get("messages"));
-                parsed.ok_or_else(|| fields.wrong_output("\"messages\", a list of [offset, message] for each key"))?;
+                parsed.ok_or_else(|| fields.wrong_output(MESSAGES))?;
+            }
+            "consume" if specification != Kafka::NAME => {
+                if fields.is_done() {
+                    let parsed = self.parse_poll(operation, &[], output.get("messages"));
+                    parsed.ok_or_else(|| fields.wrong_output(MESSAGES))?;
+                }
             }
             "commit_offsets" if operation.ending != Ending::Fail => {
                 for (key, offset) in offsets(input).ok_or_else(|| fields.wrong_input(OFFSETS))? {
@@ -206,19 +220,27 @@ impl<'a> Logs<'a> {
 }
 
 impl<'a> Log<'a> {
-    fn acknowledged(&self) -> impl Iterator<Item = (i64, &'a Value, &'a Operation)> {
+    pub fn acknowledged(&self) -> impl Iterator<Item = (i64, &'a Value, &'a Operation)> {
         let sends = self.sends.iter().filter(|(.., send)| send.ending == Ending::Ok);
         sends.filter_map(|&(message, offset, send)| Some((offset?, message, send)))
     }
 
+    /// Returns each message with its offset and the operation that shows it: first the sends, and then the polls.
+    pub fn observed(&self) -> impl Iterator<Item = (i64, &'a Value, &'a Operation)> {
+        let polled = self.polls.iter().flat_map(|poll| {
+            let messages = poll.messages.iter();
+            messages.map(|&(offset, message)| (offset, message, poll.operation))
+        });
+        self.acknowledged().chain(polled)
+    }
+
     /// Finds the message at each offset, and reports contradictions and messages that were not sent.
-    fn check_offsets(&mut self, key: &str, found: &mut Violations<'a>) {
+    pub fn check_offsets(&mut self, key: &str, found: &mut Violations<'a>) {
         let sends: BTreeMap<_, _> = self.sends.iter().map(|&(message, _, send)| (message, send)).collect();
-        let mut observed = self.acknowledged().collect_vec();
+        let observed = self.observed().collect_vec();
         for poll in &self.polls {
-            for &(offset, message) in &poll.messages {
+            for &(offset, _) in &poll.messages {
                 self.polled.entry(offset).or_insert(poll.operation);
-                observed.push((offset, message, poll.operation));
             }
         }
         let mut offsets = BTreeMap::new();
@@ -260,7 +282,7 @@ impl<'a> Log<'a> {
     }
 
     /// Reports polls that go back, or that skip a message which another poll returns.
-    fn check_polls(&self, key: &str, found: &mut Violations<'a>) {
+    pub fn check_polls(&self, key: &str, found: &mut Violations<'a>) {
         for poll in &self.polls {
             let (node, mut next) = (poll.operation.node, poll.from);
             for &(offset, _) in &poll.messages {
@@ -283,7 +305,7 @@ impl<'a> Log<'a> {
 
     /// Reports listed offsets that make a consumer miss a message which no client has committed. So a node may list
     /// the committed offset, the one after it, or a lower one such as -1.
-    fn check_commits(&mut self, key: &str, found: &mut Violations<'a>) {
+    pub fn check_commits(&mut self, key: &str, found: &mut Violations<'a>) {
         self.listed.sort_by_key(|(_, list)| list.completed);
         let mut commits = self.commits.iter().peekable();
         let mut uncommitted = i64::MIN;

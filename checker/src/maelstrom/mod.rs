@@ -1,5 +1,5 @@
 //! The specifications of Maelstrom's workloads that are not about linearizability or isolation: echoes, eventually
-//! consistent sets and counters, and logs with offsets.
+//! consistent sets and counters, and logs with offsets. The checks of `log` and `listing` have the same form.
 //!
 //! An eventually consistent object may be stale until its *final reads*, which are the reads after the phase event
 //! [`Phase::FinalReads`]. The last final read of each client must show every acknowledged write. If a history has no
@@ -26,6 +26,8 @@ use crate::verdict::{CheckError, HistoryVerdict, Options, only};
 mod counter;
 mod echo;
 mod kafka;
+mod listing;
+mod log;
 mod set;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,8 @@ mod tests;
 pub(crate) use counter::{GCounter, PnCounter};
 pub(crate) use echo::Echo;
 pub(crate) use kafka::Kafka;
+pub(crate) use listing::Listing;
+pub(crate) use log::DurableLog;
 pub(crate) use set::{Broadcast, GSet};
 
 /// Most findings of one class.
@@ -204,7 +208,7 @@ impl<'a> History<'a> {
 /// Returns the event after which the reads among an object's `operations` are final.
 fn finals_after(phases: &[(Phase, Seq)], operations: &[&Operation]) -> Option<Seq> {
     if phases.is_empty() {
-        let is_read = |operation: &Operation| matches!(operation.function.as_str(), "read" | "poll");
+        let is_read = |operation: &Operation| matches!(operation.function.as_str(), "read" | "poll" | "list");
         let mut successful = operations.iter().filter(|operation| operation.ending == Ending::Ok);
         let read = successful.clone().rfind(|operation| is_read(operation))?;
         let is_after_writes = successful.all(|other| is_read(other) || other.completed < Some(read.invoked));

@@ -1,7 +1,8 @@
 //! Small histories, each with one thing that is wrong or only looks wrong.
 
 use tribunal_history::AnomalyClass::{
-    DuplicateElements, FailedTookEffect, LostWrite, PhantomValue, SessionGuarantee, WrongAnswer,
+    DuplicateElements, FailedTookEffect, LostWrite, NotLinearizable, PhantomValue, SessionGuarantee, StaleRead,
+    WrongAnswer,
 };
 use tribunal_history::Ending::{Fail, Info, Ok};
 use tribunal_history::{Completion, Invocation, NodeId, PhaseEvent};
@@ -180,6 +181,75 @@ fn each_way_to_break_a_log_has_a_class() {
     assert_eq!(kafka(&[FIRST, twice]), violation(DuplicateElements));
 }
 
+/// A final poll that shows the end of the log.
+const END: Row<'static> = (2, "poll", r#"{"offsets":{"k":5}}"#, Ok, r#"{"messages":{}}"#);
+
+#[test]
+fn a_durable_log_keeps_what_it_has_acknowledged_or_returned() {
+    let log = checked::<DurableLog>;
+    let head = poll(r#"{"messages":{"k":[[0,10]]}}"#);
+    let ends_early = (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, END.4);
+    let on_n3 = |row: Row<'static>| (3, row.1, row.2, row.3, row.4);
+    assert_eq!(log(&[FIRST, SECOND, FINAL, BOTH, END]), PASS);
+    assert_eq!(log(&[FIRST, SECOND, BOTH, FINAL]).0, Outcome::Vacuous);
+    assert_eq!(log(&[FIRST, SECOND, FINAL, head]).0, Outcome::Unknown);
+    for send in [SECOND, (1, "send", SECOND.2, Info, "null")] {
+        let truncated = [FIRST, send, BOTH, FINAL, head, ends_early];
+        assert_eq!(log(&truncated), violation(LostWrite));
+        assert_eq!(checked::<Kafka>(&truncated), PASS);
+    }
+    // A replica that lags is not accused, whether or not the other one gets to the end.
+    for other in [head, BOTH] {
+        let lagging = [FIRST, SECOND, FINAL, head, ends_early, on_n3(other)];
+        assert_eq!(log(&lagging).0, Outcome::Unknown);
+    }
+    // A run that ends early has no final polls.
+    let tail = r#"{"messages":{"k":[[4,11]]}}"#;
+    assert_eq!(log(&[FIRST, SECOND, poll(tail), FINAL]), violation(LostWrite));
+    let from_one = (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, tail);
+    assert_eq!(log(&[FIRST, SECOND, from_one, FINAL]).0, Outcome::Vacuous);
+    let replaced = (1, "send", SECOND.2, Ok, FIRST.4);
+    let rows = [
+        FIRST,
+        replaced,
+        FINAL,
+        poll(r#"{"messages":{"k":[[0,11]]}}"#),
+        ends_early,
+    ];
+    assert_eq!(log(&rows), (Outcome::Fail, vec![LostWrite, WrongAnswer]));
+}
+
+#[test]
+fn offsets_follow_the_order_of_sends() {
+    assert_eq!(
+        checked::<DurableLog>(&[SECOND, FIRST, FINAL, BOTH, END]),
+        violation(NotLinearizable)
+    );
+    // The same sends may overlap.
+    let mut overlapping = events(&[SECOND, (3, FIRST.1, FIRST.2, Ok, FIRST.4), FINAL, BOTH, END]);
+    overlapping.swap(1, 2);
+    if let [_, Event::Invoke(second), Event::Ok(first), ..] = &mut overlapping[..] {
+        std::mem::swap(&mut second.seq, &mut first.seq);
+        std::mem::swap(&mut second.time_ns, &mut first.time_ns);
+    }
+    let result = check::<DurableLog>(&overlapping, &Options::default());
+    assert_eq!(result.expect("a well-formed history").outcome, Outcome::Pass);
+}
+
+#[test]
+fn a_consumer_group_may_repeat_messages_but_not_skip_them() {
+    let log = |group: &[Row<'_>]| checked::<DurableLog>(&[&[FIRST, SECOND], group, &[FINAL, BOTH, END]].concat());
+    let head = (3, "consume", "null", Ok, r#"{"messages":{"k":[[0,10]]}}"#);
+    let tail = (4, "consume", "null", Ok, r#"{"messages":{"k":[[4,11]]}}"#);
+    let unanswered = |ending| (5, "consume", "null", ending, "null");
+    assert_eq!(log(&[head]), PASS);
+    assert_eq!(log(&[head, tail, head]), PASS);
+    assert_eq!(log(&[tail]), violation(SessionGuarantee));
+    assert_eq!(log(&[unanswered(Info), tail]), PASS);
+    assert_eq!(log(&[unanswered(Fail), tail]), violation(SessionGuarantee));
+    assert_eq!(log(&[tail, unanswered(Info)]), violation(SessionGuarantee));
+}
+
 #[test]
 fn a_listed_offset_must_not_skip_uncommitted_messages() {
     let commit = (3, "commit_offsets", r#"{"offsets":{"k":0}}"#, Info, "null");
@@ -221,6 +291,33 @@ fn logs_may_be_in_jepsens_form() {
 }
 
 #[test]
+fn each_element_of_a_listing_appears_and_disappears_once() {
+    let listing = checked::<Listing>;
+    let add = |ending| (1, "add", r#"{"value":1}"#, ending, "null");
+    let remove = |ending| (1, "remove", r#"{"value":1}"#, ending, "null");
+    let list = |result| (2, "list", "null", Ok, result);
+    let (with, without) = (list("[1]"), list("[]"));
+    assert_eq!(listing(&[without, add(Ok), with, remove(Ok), FINAL, without]), PASS);
+    assert_eq!(listing(&[add(Ok), remove(Info), with, FINAL, without]), PASS);
+    assert_eq!(listing(&[add(Info), without, FINAL, with]).0, Outcome::Vacuous);
+    assert_eq!(listing(&[add(Ok), with, FINAL]).0, Outcome::Vacuous);
+    for (rows, class) in [
+        (&[add(Ok), without][..], LostWrite),
+        (&[add(Info), with, without], LostWrite),
+        (&[add(Ok), without, with], StaleRead),
+        (&[add(Ok), without, remove(Ok)], StaleRead),
+        (&[add(Ok), remove(Fail), without], StaleRead),
+        (&[add(Ok), remove(Ok), with], StaleRead),
+        (&[add(Ok), remove(Info), without, with], StaleRead),
+        (&[add(Fail), with], FailedTookEffect),
+        (&[with, add(Ok)], PhantomValue),
+        (&[add(Ok), list("[1,1]")], DuplicateElements),
+    ] {
+        assert_eq!(listing(rows), violation(class), "{rows:?}");
+    }
+}
+
+#[test]
 fn injected_errors_are_caught_unless_indeterminate_writes_hide_them() {
     fn caught<G: Guarantee>(rows: &[Row<'_>]) -> Vec<(usize, usize)> {
         let result = sensitivity::<G>(&events(rows), 20, &Options::default());
@@ -228,8 +325,8 @@ fn injected_errors_are_caught_unless_indeterminate_writes_hide_them() {
         kinds.iter().map(|kind| (kind.caught, kind.tried)).collect()
     }
     assert_eq!(caught::<Broadcast>(&[ONE, TWO, FINAL, read(2, "[1,2]")]), [(2, 2); 2]);
-    let end = (2, "poll", r#"{"offsets":{"k":5}}"#, Ok, r#"{"messages":{}}"#);
-    assert_eq!(caught::<Kafka>(&[FIRST, SECOND, FINAL, BOTH, end]), [(2, 2); 2]);
+    assert_eq!(caught::<Kafka>(&[FIRST, SECOND, FINAL, BOTH, END]), [(2, 2); 2]);
+    assert_eq!(caught::<DurableLog>(&[FIRST, SECOND, FINAL, BOTH, END]), [(2, 2); 2]);
     let add = |node, ending| (node, "add", r#"{"value":1}"#, ending, "null");
     let rows = [add(1, Ok), add(3, Info), FINAL, read(2, "2")];
     assert_eq!(caught::<GCounter>(&rows), [(0, 1), (1, 1)]);

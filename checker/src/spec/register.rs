@@ -6,6 +6,7 @@
 //! | `write` | `{"key":"k3","value":17}` | null |
 //! | `cas` | `{"key":"k3","expect":5,"value":17}`, `expect` null for *absent* | `{"swapped":true}`, or `{"swapped":false,"actual":9}` |
 //! | `delete` | `{"key":"k3"}` | `{"deleted":true}`, or `{"deleted":false}` if absent |
+//! | `remove` | `{"key":"k3"}` | null: a delete that does not report whether there was a value |
 //!
 //! `get` and `put` are other names for `read` and `write`.
 //!
@@ -285,6 +286,7 @@ impl Words for Register {
                 }
             }
             "delete" => Request::Delete,
+            "remove" => Request::Write(of(ValueView::Null)),
             _ => return Err(Wrong::Function("read, write, cas or delete")),
         };
         Ok((Some(key), request))

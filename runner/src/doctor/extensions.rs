@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
+use tribunal_workload::MORE_WORKLOADS;
 use tribunal_world_process::SystemFile;
 
 use super::Status;
@@ -27,8 +28,11 @@ pub(super) fn check(
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<u32>> {
     let extensions = Extensions::load(file, &Registry::default())?;
-    let built_in = file.functions().keys().map(|workload| workload.name());
-    let extended = built_in.filter(|name| !extensions.is_empty_for(name));
+    let built_in = file.functions_by_name();
+    // `doctor` has no steps of its own for these, so only a run tests their functions.
+    let needs_run = |name: &str| MORE_WORKLOADS.iter().any(|(workload, _)| *workload == name);
+    let extended = built_in.iter().map(|(name, _)| *name);
+    let extended = extended.filter(|name| needs_run(name) || !extensions.is_empty_for(name));
     let mut count = 0;
     for name in extensions.workload_names().chain(extended) {
         let mut settings = RunConfig::parse_words([
@@ -58,7 +62,12 @@ pub(super) fn check(
         let Some((report, dir)) = block_on_until(interrupted, run)? else {
             return Ok(None);
         };
-        let problems = problems(&report, extensions.functions(name));
+        let mut functions = extensions.functions(name);
+        let listed = built_in
+            .iter()
+            .filter(|(workload, _)| *workload == name && needs_run(name));
+        functions.extend(listed.flat_map(|(_, functions)| functions).map(String::as_str));
+        let problems = problems(&report, functions);
         if problems.is_empty() {
             let checks = report
                 .properties

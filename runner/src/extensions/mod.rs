@@ -19,7 +19,7 @@ use itertools::Itertools as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::names::{UnknownName, with_suggestion};
-use tribunal_workload::Workload as BuiltIn;
+use tribunal_workload::{MORE_WORKLOADS, Workload as BuiltIn};
 use tribunal_world_process::SystemFile;
 use tribunal_world_process::system::file::{ClientKind, NamedFault, Nodes, Spanned, SystemFileError, Words};
 
@@ -170,9 +170,10 @@ impl Extensions {
             plain_name(&name)?;
             for workload in &table.workloads {
                 let named = workload.get_ref();
-                if named.parse::<BuiltIn>().is_err() && !extensions.workload_names().any(|own| own == named) {
-                    let mut known: Vec<&str> = extensions.workload_names().collect();
-                    known.extend(BuiltIn::ALL.map(BuiltIn::name));
+                let mut known: Vec<&str> = extensions.workload_names().collect();
+                known.extend(BuiltIn::ALL.map(BuiltIn::name));
+                known.extend(MORE_WORKLOADS.iter().map(|(name, _)| *name));
+                if !known.contains(&named.as_str()) {
                     return Err((workload.span(), UnknownName::new("workload", named, known).to_string()));
                 }
             }
@@ -267,8 +268,11 @@ fn own_workload(
 ) -> Result<Option<OwnWorkload>, SpannedError> {
     plain_name(name)?;
     let mistake = |message: &str| Err((name.span(), message.to_owned()));
-    if name.get_ref().parse::<BuiltIn>().is_ok() {
-        let is_empty = table.operations.is_none() && table.command.is_none() && table.reads.is_empty();
+    let has_operations = table.operations.is_some() || table.command.is_some();
+    // A file keeps its own workload if a later release adds one with the same name.
+    let is_newer = MORE_WORKLOADS.iter().any(|(newer, _)| newer == name.get_ref());
+    if name.get_ref().parse::<BuiltIn>().is_ok() || is_newer && !has_operations {
+        let is_empty = !has_operations && table.reads.is_empty();
         return match is_empty && table.setup.is_empty() && table.last.is_empty() {
             true => Ok(None),
             false => mistake("a built-in workload has this name; choose another one, or set only `model`"),

@@ -241,7 +241,7 @@ fn client(
             built_in.api.name,
             system.functions.keys().join(", ")
         );
-    } else if workload_name.parse::<tribunal_workload::Workload>().is_ok() {
+    } else if workload.profile().is_built_in {
         // A system file lists the functions of built-in workloads only.
         capabilities.require(Feature::BuiltInWorkloads)?;
         if let Some(file) = system.program.as_ref().filter(|_| system.has_configured_client) {

@@ -17,7 +17,7 @@ use crate::rpc::field;
 type Offsets = BTreeMap<String, i64>;
 
 /// Sends messages and polls logs.
-pub struct Logs {
+pub(super) struct Logs {
     keys: Keys,
     /// The highest acknowledged offset of each key that was sent to.
     ends: BTreeMap<String, Option<i64>>,
@@ -62,12 +62,19 @@ fn entries(value: &Value) -> Option<Fields> {
 }
 
 /// Returns the offsets in a list of `[offset, message]` pairs.
-fn offsets(pairs: &Value) -> Option<Vec<i64>> {
+pub fn offsets(pairs: &Value) -> Option<Vec<i64>> {
     let offset = |pair: &Value| match pair.as_elements()? {
         [offset, _] => offset.as_int(),
         _ => None,
     };
     pairs.as_elements()?.iter().map(offset).collect()
+}
+
+/// Returns the field `msgs` of a response.
+pub fn polled(op: &Op, body: &Body) -> Result<Fields, BadReply> {
+    let entries = entries(&field(op, body, "msgs")?);
+    let valid = entries.filter(|entries| entries.iter().all(|(_, pairs)| offsets(pairs).is_some()));
+    valid.ok_or_else(|| malformed(op, "a list of [offset, message] for each key in `msgs`"))
 }
 
 impl WorkloadState for Logs {
@@ -104,23 +111,17 @@ impl WorkloadState for Logs {
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        let map = |name, is_valid: fn(&Value) -> bool, expected| {
-            let entries = entries(&field(op, body, name)?);
-            let valid = entries.filter(|entries| entries.iter().all(|(_, value)| is_valid(value)));
-            valid.map(Value::Map).ok_or_else(|| malformed(op, expected))
-        };
         Ok(match op.function {
             "send" => match field(op, body, "offset")? {
                 offset @ Value::Int(_) => Value::map([("offset", offset)]),
                 _ => return Err(malformed(op, "an integer as `offset`")),
             },
-            "poll" => {
-                let expected = "a list of [offset, message] for each key in `msgs`";
-                Value::map([("messages", map("msgs", |pairs| offsets(pairs).is_some(), expected)?)])
-            }
+            "poll" => Value::map([("messages", Value::Map(polled(op, body)?))]),
             "list_committed_offsets" => {
-                let expected = "an integer for each key in `offsets`";
-                Value::map([("offsets", map("offsets", |offset| offset.as_int().is_some(), expected)?)])
+                let entries = entries(&field(op, body, "offsets")?);
+                let valid = entries.filter(|entries| entries.iter().all(|(_, offset)| offset.as_int().is_some()));
+                let offsets = valid.ok_or_else(|| malformed(op, "an integer for each key in `offsets`"))?;
+                Value::map([("offsets", Value::Map(offsets))])
             }
             _ => Value::Null,
         })

@@ -20,7 +20,7 @@ use crate::generator::{BadReply, Generator, Next, Op};
 use crate::recorder::Completion;
 use crate::rpc;
 
-mod kafka;
+pub(crate) mod kafka;
 mod keyed;
 mod keyless;
 #[cfg(test)]

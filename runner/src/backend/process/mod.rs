@@ -68,8 +68,9 @@ impl Driver for System {
         let (extensions, details) = (Extensions::load(file, registry)?, file.details()?);
         extensions.register(registry);
         let own = extensions.workload_names().next();
-        let workload = own.filter(|_| file.functions().is_empty());
-        let workload = workload.or(details.api.as_ref().map(|api| api.options.workload.as_str()));
+        let workload = file.functions_by_name().first().map(|(name, _)| *name).or(own);
+        let of_api = details.api.as_ref().map(|api| api.options.workload.as_str());
+        let workload = of_api.or(workload);
         let workload = workload.unwrap_or(file.default_workload().name());
         config.workload.get_or_insert_with(|| workload.to_owned());
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
@@ -212,8 +213,8 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
         traits.protocol = Protocol::Messages;
     }
     traits.has_configured_client = true;
-    for (workload, functions) in file.functions() {
-        traits.functions.insert(workload.to_string(), functions.clone());
+    for (workload, functions) in file.functions_by_name() {
+        traits.functions.insert(workload.to_owned(), functions);
     }
     for (workload, model) in &file.guarantees {
         traits.guarantees.insert(workload.to_string(), model.clone());

@@ -109,6 +109,9 @@ pub enum ClientKind {
 /// The functions that a client supports, for each workload.
 pub type Functions = BTreeMap<Workload, BTreeSet<String>>;
 
+/// The names of workloads, each with the functions that a client supports.
+type FunctionsByName = Vec<(&'static str, BTreeSet<String>)>;
+
 /// The commands of a fault, each run once for each affected node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultCommands {
@@ -190,12 +193,21 @@ impl SystemFile {
         }
     }
 
+    /// Like [`SystemFile::functions`], but by name, and so for all built-in workloads. The default workload is first.
+    #[doc(hidden)]
+    pub fn functions_by_name(&self) -> FunctionsByName {
+        let more = self.details().map(|details| details.more_functions);
+        let others = self.functions().iter();
+        let others = others.map(|(workload, functions)| (workload.name(), functions.clone()));
+        others.chain(more.unwrap_or_default()).collect()
+    }
+
     /// Checks that the file's client can run a built-in workload.
     ///
     /// # Errors
     /// Returns an error if the file has no client, or lists no functions for it.
     pub fn require_functions(&self) -> Result<(), SystemFileError> {
-        if !self.functions().is_empty() {
+        if !self.functions_by_name().is_empty() {
             return Ok(());
         }
         Err(SystemFileError {

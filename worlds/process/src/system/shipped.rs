@@ -36,6 +36,23 @@ macro_rules! client {
     };
 }
 
+const KAFKA: Shipped = Shipped {
+    name: "kafka",
+    about: "Apache Kafka in KRaft mode; options: acks=all|1, flush=never|always, version; needs Java 17, Maven and \
+            confluent-kafka",
+    text: include_str!("../../systems/kafka/kafka.toml"),
+    files: &[
+        ("build.sh", include_str!("../../systems/kafka/build.sh")),
+        ("client.py", include_str!("../../systems/kafka/client.py")),
+        ("protocol.py", include_str!("../../systems/protocol.py")),
+        (
+            "shared.properties",
+            include_str!("../../systems/kafka/shared.properties"),
+        ),
+    ],
+    variant: None,
+};
+
 const KINE: Shipped = Shipped {
     name: "kine",
     about: "etcd's API over SQLite; needs kine in PATH, or Go and a C compiler to build it",
@@ -134,6 +151,7 @@ pub const SHIPPED: [Shipped; 7] = [KINE, NATS, NATS_SYNCED, REDIS, REDIS_WAIT, Z
 impl Shipped {
     /// All systems that come with Tribunal.
     pub const ALL: &[Self] = &[
+        KAFKA,
         KINE,
         MARIADB,
         MONGODB,

@@ -7,12 +7,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url};
 use tribunal_history::NodeId;
-use tribunal_workload::Workload;
+use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 
 use super::Spanned;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
-use super::{ClientKind, Functions, Nodes};
+use super::{ClientKind, Functions, FunctionsByName, Nodes};
 use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
@@ -75,6 +75,18 @@ impl ClientTable {
                 "expected a number above 0 and below 1, such as 0.3".to_owned(),
             )),
         }
+    }
+
+    /// Removes and checks the functions of the workloads that are not variants of the released [`Workload`].
+    pub(super) fn take_more_functions(&mut self) -> Result<FunctionsByName, Mistake> {
+        let mut taken = Vec::new();
+        for &(workload, known) in MORE_WORKLOADS {
+            let known = if self.api.is_none() { known } else { &[] };
+            for (name, named) in self.functions.extract_if(.., |name, _| name.get_ref() == workload) {
+                taken.push((workload, functions_of(known, &name, named)?));
+            }
+        }
+        Ok(taken)
     }
 
     /// Checks the table. A built-in client other than etcd's counts as a command, because it also uses messages.
@@ -173,7 +185,9 @@ impl ClientTable {
                 };
                 return Err((name.span(), message));
             }
-            functions.insert(workload, functions_of(workload, &name, named, is_etcd)?);
+            let is_supported = !is_etcd || workload.is_for_etcd();
+            let known = if is_supported { workload.functions() } else { &[] };
+            functions.insert(workload, functions_of(known, &name, named)?);
         }
         match (self.command, self.api) {
             (Some(words), None) => Ok(ClientKind::Command(command(words)?, functions)),
@@ -214,13 +228,12 @@ fn check_url(url: &str, api: &Api) -> Result<(), String> {
 
 /// Checks the functions of a workload: all required ones must be present, and no unknown ones.
 fn functions_of(
-    workload: Workload,
+    known: &[Function],
     at: &Spanned<String>,
     named: Vec<Spanned<String>>,
-    is_etcd: bool,
 ) -> Result<BTreeSet<String>, Mistake> {
-    let known = workload.functions();
-    if known.is_empty() || is_etcd && !workload.is_for_etcd() {
+    let workload = at.get_ref();
+    if known.is_empty() {
         return Err((at.span(), format!("{workload} cannot be run with this client")));
     }
     for one in &named {

@@ -36,6 +36,8 @@ pub struct Details {
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.
     pub api: Option<super::ApiSettings>,
+    /// The functions that the client supports for the workloads that [`SystemFile::functions`] has no key for.
+    pub(super) more_functions: super::FunctionsByName,
     /// The time limits.
     pub timeouts: Timeouts,
     /// The commands that run once, after all nodes are ready.

@@ -191,7 +191,8 @@ impl Document {
             .client
             .as_ref()
             .map_or(Ok(None), |client| client.get_ref().read_share())?;
-        let client = self.client.map(|client| (client.span(), client.into_inner()));
+        let mut client = self.client.map(|client| (client.span(), client.into_inner()));
+        let more_functions = client.as_mut().map(|(_, client)| client.take_more_functions());
         let client = client.map(|(span, client)| client.check(span, &nodes)).transpose()?;
         let (client, api) = client.unwrap_or((ClientKind::Etcd(Functions::new()), None));
         let mut guarantees = BTreeMap::new();
@@ -220,6 +221,7 @@ impl Document {
             route,
             read_share,
             api,
+            more_functions: more_functions.transpose()?.unwrap_or_default(),
             timeouts: self.timeouts.check()?,
             setup: steps(self.setup, true)?,
             path: requires::directories(self.path, &folder)?,

@@ -1,0 +1,156 @@
+//! A listing of objects that are each added once and removed at most once.
+//!
+//! | function | input | output when ok |
+//! |---|---|---|
+//! | `add`, `remove` | `{"value":3}` | null |
+//! | `list` | null | a list of the elements |
+//!
+//! A listing that takes several requests is not a snapshot, so each element is checked as a linearizable object of its
+//! own: it appears at one moment during its `add`, and disappears at one moment during its `remove`.
+
+use std::collections::BTreeMap;
+
+use tribunal_history::text::plural;
+use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
+
+use super::{Guarantee, History, NO_WRITES, Violations};
+use crate::spec::fields::brief;
+use crate::spec::{Fields, ParseOperation};
+
+/// The guarantee of the `listing` workload.
+pub(crate) struct Listing;
+
+impl Guarantee for Listing {
+    const NAME: &'static str = "listing";
+    const SUMMARY: &'static str = "a set whose reads are up to date, but need not be snapshots: add, remove, list";
+    const PROPERTY: (&'static str, &'static str) = ("listing", "Listings reflect every earlier write and delete");
+
+    fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
+        let mut elements: BTreeMap<&Value, Element<'a>> = BTreeMap::new();
+        let mut reads = Vec::new();
+        for &operation in &history.operations {
+            let fields = Fields::named(Self::NAME, operation);
+            let earlier = match operation.function.as_str() {
+                "add" => elements.entry(fields.value()?).or_default().add.replace(operation),
+                "remove" => elements.entry(fields.value()?).or_default().remove.replace(operation),
+                "list" if fields.is_done() => {
+                    let listed = operation.output.as_elements();
+                    for value in listed.ok_or_else(|| fields.wrong_output("a list as output"))? {
+                        elements.entry(value).or_default().listed_by.push(reads.len());
+                    }
+                    reads.push(operation);
+                    None
+                }
+                "list" => None,
+                _ => return Err(fields.wrong_function("add, remove or list")),
+            };
+            if earlier.is_some() {
+                return Err(fields.wrong_input("a value that is added and removed only once"));
+            }
+        }
+        for (value, element) in &elements {
+            if let Some(remove) = element.remove.filter(|_| !element.is_removed_after_add()) {
+                let fields = Fields::named(Self::NAME, remove);
+                return Err(fields.wrong_input("a value whose `add` has been acknowledged"));
+            }
+            element.check(value, &reads, found);
+        }
+        let count = |function| history.successful(function).count();
+        Ok(match history.missing_final_reads("list") {
+            _ if count("add") == 0 => (Outcome::Vacuous, NO_WRITES.to_owned()),
+            Some(reason) => (Outcome::Vacuous, reason),
+            None => {
+                let (adds, removes) = (plural(count("add"), "write"), plural(count("remove"), "delete"));
+                let reads = plural(reads.len(), "listing");
+                (Outcome::Pass, format!("{reads} agree with {adds} and {removes}"))
+            }
+        })
+    }
+}
+
+/// The operations on one element.
+#[derive(Default)]
+struct Element<'a> {
+    add: Option<&'a Operation>,
+    remove: Option<&'a Operation>,
+    /// The indexes of the successful reads that returned it, in ascending order.
+    listed_by: Vec<usize>,
+}
+
+/// Returns true if `first` had succeeded when `second` began.
+fn precedes(first: &Operation, second: &Operation) -> bool {
+    first.ending == Ending::Ok && first.completed < Some(second.invoked)
+}
+
+impl<'a> Element<'a> {
+    fn is_removed_after_add(&self) -> bool {
+        self.add
+            .zip(self.remove)
+            .is_some_and(|(add, remove)| precedes(add, remove))
+    }
+
+    /// Reports the first read that contradicts the element's other operations. `reads` are in order of invocation.
+    fn check(&self, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
+        let listings = || self.listed_by.iter().map(|index| reads[*index]);
+        let mut report = |class, operations: &[&'a Operation], read: &Operation, text: &str| {
+            let sentence = || format!("A listing on {} {}.", read.node, text.replace("{}", &brief(value)));
+            found.add(class, operations, sentence);
+        };
+        if let Some(pair) = self.listed_by.windows(2).find(|pair| pair[0] == pair[1]) {
+            let read = reads[pair[0]];
+            return report(AnomalyClass::DuplicateElements, &[read], read, "has {} more than once");
+        }
+        let first = listings().min_by_key(|read| read.completed);
+        match (first, self.add) {
+            (Some(read), add) if add.is_none_or(|add| precedes(read, add)) => {
+                let text = "has {}, which no client had written";
+                return report(AnomalyClass::PhantomValue, &[read], read, text);
+            }
+            (Some(read), Some(add)) if add.ending == Ending::Fail => {
+                let text = "has {}, although writing it had definitely failed";
+                return report(AnomalyClass::FailedTookEffect, &[add, read], read, text);
+            }
+            _ => {}
+        }
+        // The operation that first proved the element to be present, and the one that first proved it to be gone.
+        let proofs = self.add.filter(|add| add.ending == Ending::Ok).into_iter().chain(first);
+        let Some(present) = proofs.min_by_key(|proof| proof.completed) else {
+            return;
+        };
+        let remove = self.remove.filter(|remove| remove.ending != Ending::Fail);
+        let mut gone = remove.filter(|remove| remove.ending == Ending::Ok);
+        for index in reads.partition_point(|read| !precedes(present, read))..reads.len() {
+            let read = reads[index];
+            if gone.is_some_and(|gone| precedes(gone, read)) {
+                break;
+            }
+            if self.listed_by.binary_search(&index).is_ok() {
+                continue;
+            }
+            if remove.is_none_or(|remove| precedes(read, remove)) {
+                let (class, text) = match self.listed_by.last().is_some_and(|last| *last > index) {
+                    true => (AnomalyClass::StaleRead, "lacks {}, which existed before and after it"),
+                    false if self.remove.is_some() => (AnomalyClass::StaleRead, "lacks {}, which existed by then"),
+                    false => (
+                        AnomalyClass::LostWrite,
+                        "lacks {}, which existed by then and was never deleted. No later listing has it",
+                    ),
+                };
+                return report(class, &[present, read], read, text);
+            }
+            gone = gone.filter(|gone| gone.completed < read.completed).or(Some(read));
+        }
+        if let Some(gone) = gone
+            && let Some(read) = listings().find(|read| precedes(gone, read))
+        {
+            let operations = Vec::from_iter(remove.into_iter().chain([gone, read]));
+            let operations = &operations[usize::from(gone.function == "remove")..];
+            report(
+                AnomalyClass::StaleRead,
+                operations,
+                read,
+                "has {}, which had been deleted",
+            );
+        }
+    }
+}
