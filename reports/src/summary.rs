@@ -103,6 +103,7 @@ fn run(run: &RunSummary, report: &Report) -> String {
             .as_ref()
             .map(|defect| format!("planted defect {}", escape(defect))),
     );
+    parts.extend(crate::node_names(report).map(|names| escape(names).to_string()));
     parts.extend(run.disk.as_ref().map(|disk| format!("disk {}", escape(disk))));
     parts.join(" · ") + "\n"
 }

@@ -59,6 +59,8 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
         Verbosity::Normal => notable_properties(report),
         Verbosity::Verbose => report.properties.iter().map(line).collect(),
     };
+    let names = crate::node_names(report).filter(|_| verbosity == Verbosity::Normal);
+    lines.extend(names.map(|names| format!("  nodes: {names}")));
     if let Some(finding) = report.findings.first().filter(|_| explains)
         && !headline.contains(&finding.sentence)
     {

@@ -47,6 +47,7 @@ mod model;
 #[doc(hidden)]
 pub mod narrow;
 mod nemesis;
+mod node_names;
 #[doc(hidden)]
 pub mod outcome;
 mod pauses;

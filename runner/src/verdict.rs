@@ -82,7 +82,8 @@ impl Observations {
         if !errors.is_empty() {
             (self.progress, self.holdings) = (None, None);
         }
-        self.harness_errors.extend(errors);
+        // They are the cause of the errors that the phases have seen.
+        self.harness_errors.splice(..0, errors);
     }
 }
 
@@ -282,7 +283,9 @@ impl Test {
         if let Some(overload) = load.overload().filter(|_| is_incomplete) {
             headline += &format!(" · {overload}");
         }
-        draft.finish(policy, headline)
+        let mut report = draft.finish(policy, headline);
+        crate::node_names::add(&mut report, &spec.system.node_names);
+        report
     }
 }
 

@@ -25,10 +25,12 @@ pub struct InitArgs {
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
     #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
     from: Option<Shipped>,
-    /// Test the services of a Compose file. The new files are written next to it unless you name a directory. Add
-    /// --from to use the client of a shipped system
+    /// Test the services of a Compose file. The new files are written next to it unless you name a directory. etcd
+    /// and the shipped systems are recognized; --from chooses the client otherwise
     #[arg(long, value_name = "FILE", conflicts_with_all = ["lang", "with"])]
     from_compose: Option<PathBuf>,
+    #[command(flatten)]
+    compose: compose::ComposeArgs,
     /// Also write examples of these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     with: Vec<Part>,
@@ -168,7 +170,7 @@ fn schema_for(system_file: &mut String) -> String {
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
     let paths = match (&args.from_compose, args.name.as_deref()) {
-        (Some(file), directory) => compose::write(file, directory, args.from).map_err(usage)?,
+        (Some(file), directory) => compose::write(file, directory, args.from, &args.compose).map_err(usage)?,
         (None, directory) => {
             let directory = directory.expect("clap requires it");
             let name = directory.file_name().unwrap_or_default().to_string_lossy();

@@ -42,6 +42,16 @@ fn under_podman_the_users_files_do_not_change() {
 }
 
 #[test]
+fn under_docker_no_multicast_and_no_proxy_crosses_a_partition() {
+    scenario("docker", "no_way_around");
+}
+
+#[test]
+fn under_podman_no_multicast_and_no_proxy_crosses_a_partition() {
+    scenario("podman", "no_way_around");
+}
+
+#[test]
 fn under_docker_the_whole_project_is_started() {
     scenario("docker", "whole_project");
 }

@@ -99,6 +99,11 @@ fn an_entry_point_does_not_change_the_users_files() {
 }
 
 #[test]
+fn a_local_node_with_read_only_does_not_change_the_users_files() {
+    scenario("read_only_project");
+}
+
+#[test]
 fn an_image_runs_with_its_own_settings() {
     scenario("own_settings");
 }

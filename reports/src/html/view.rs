@@ -132,6 +132,7 @@ fn facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     ];
     let facts = [
         ("System", joined(&system)),
+        ("Nodes", crate::node_names(report).map(str::to_owned)),
         (defect, summary.defect.clone()),
         ("Workload", joined(&workload)),
         ("Seed", summary.seed.map(|seed| seed.to_string())),

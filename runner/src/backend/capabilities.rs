@@ -168,6 +168,8 @@ pub(crate) struct SystemTraits {
     pub has_configured_client: bool,
     /// The client, if it is a built-in one that uses messages.
     pub built_in_client: Option<ClientChoice>,
+    /// The names that n1, n2 and so on have outside of Tribunal, if any.
+    pub node_names: Vec<String>,
     /// The functions that such a client supports for each built-in workload.
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The consistency model that the system guarantees for a workload, if it is not the strongest.
@@ -201,6 +203,7 @@ impl SystemTraits {
             protocol: Protocol::Etcd,
             has_configured_client: false,
             built_in_client: None,
+            node_names: Vec::new(),
             functions: BTreeMap::new(),
             guarantees: BTreeMap::new(),
             read_share: None,

@@ -1,25 +1,46 @@
 //! `tribunal init --from-compose`: writes a system file for the services of a Compose file.
 
+mod client;
+mod plan;
+mod products;
+mod service;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail};
+use clap::Args;
 use itertools::Itertools as _;
-use tribunal_world_process::compose::{Service, services};
+use toml::Value;
+use tribunal_world_process::compose::ResolvedProject;
+use tribunal_world_process::helper;
 use tribunal_world_process::system::shipped::Shipped;
 
-/// The rest of the system file if no shipped system provides the client.
-const CLIENT: &str = r#"
-# Adapt client.py to the protocol of your store. It runs on this machine, and reaches the nodes by address and by name.
-[client]
-command = "python3 client.py {client}"
-functions.register = ["read", "write", "cas"]
-"#;
+use self::client::Client;
+use self::plan::{Choices, Role};
+use self::service::Service;
 
-/// Writes the system file and a client into `directory`, by default that of the Compose file. Returns their paths, the
-/// system file first.
-pub(super) fn write(compose: &Path, directory: Option<&Path>, client: Option<Shipped>) -> anyhow::Result<Vec<PathBuf>> {
-    let all = services(compose).map_err(|error| anyhow!(error))?;
+/// The flags that overrule what `init` finds in a Compose file.
+#[derive(Clone, Debug, Args)]
+pub(super) struct ComposeArgs {
+    /// With --from-compose: the services that are the nodes [default: those that run the same server]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", requires = "from_compose")]
+    services: Vec<String>,
+    /// With --from-compose: the port inside the containers at which the nodes serve clients [default: from their
+    /// settings or their image]
+    #[arg(long, requires = "from_compose", value_parser = clap::value_parser!(u16).range(1..=65533))]
+    port: Option<u16>,
+}
+
+/// Writes the system file and a client into `directory`, by default that of the Compose file, and prints what it chose.
+/// Returns their paths, the system file first.
+pub(super) fn write(
+    compose: &Path,
+    directory: Option<&Path>,
+    client: Option<Shipped>,
+    args: &ComposeArgs,
+) -> anyhow::Result<Vec<PathBuf>> {
+    let project = ResolvedProject::read(compose, &helper::path()).map_err(|error| anyhow!(error))?;
     let beside = compose.parent().unwrap_or(Path::new(""));
     let (directory, reference) = match directory {
         Some(directory) if directory != beside => (directory, std::path::absolute(compose)?),
@@ -28,22 +49,30 @@ pub(super) fn write(compose: &Path, directory: Option<&Path>, client: Option<Shi
     let reference = reference
         .to_str()
         .context("the path of the Compose file is not valid UTF-8")?;
-    let mut files = match client {
-        Some(shipped) => {
-            let others = shipped.files().map(|(file, text)| (file, text.to_owned()));
-            [("store.toml", without_nodes(shipped)?)]
-                .into_iter()
-                .chain(others)
-                .collect()
-        }
-        None => vec![
-            ("store.toml", CLIENT.to_owned()),
-            ("client.py", include_str!("python/client.py").to_owned()),
-        ],
+    if let Some(reason) = &project.unresolved {
+        say(&format!(
+            "warning: variables and `extends` are not resolved, because {reason}"
+        ));
+    }
+    let all = project
+        .services
+        .iter()
+        .map(|(name, settings)| Service::read(name, settings, beside));
+    let all = all.collect_vec();
+    let choices = Choices {
+        services: &args.services,
+        port: args.port,
     };
-    files[0].1.insert_str(0, &header(reference, &all));
-    let schema = super::schema_for(&mut files[0].1);
-    files.push((super::SCHEMA_FILE, schema));
+    let roles = plan::roles(&all, &choices, &|image| project.exposed_ports(image))?;
+    let client = Client::choose(&roles[0].group, &all, client)?;
+    let mut text = system_file(reference, &roles, &client);
+    let schema = super::schema_for(&mut text);
+    let files = [
+        vec![("store.toml", text)],
+        client.files,
+        vec![(super::SCHEMA_FILE, schema)],
+    ]
+    .concat();
 
     let paths: Vec<PathBuf> = files.iter().map(|(file, _)| directory.join(file)).collect();
     if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
@@ -53,43 +82,82 @@ pub(super) fn write(compose: &Path, directory: Option<&Path>, client: Option<Shi
     for (path, (_, text)) in paths.iter().zip(files) {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
+    explain(&roles, &all, &choices)
+        .iter()
+        .chain(&client.notes)
+        .for_each(|line| say(line));
     Ok(paths)
 }
 
-/// Returns the keys that describe the nodes: the largest group of services with the same image and port.
-fn header(reference: &str, all: &[Service]) -> String {
-    let like = |one: &Service| {
-        all.iter()
-            .filter(|it| (&it.image, it.port) == (&one.image, one.port))
-            .collect_vec()
-    };
-    let nodes = all.iter().rev().map(like).max_by_key(Vec::len).unwrap_or_default();
-    let port = match nodes.first().and_then(|node| node.port) {
-        Some(port) => format!("port = {port}"),
-        None => "# port = 1234".to_owned(),
-    };
-    let names = toml::Value::from(nodes.iter().map(|node| node.name.as_str()).collect_vec());
-    format!(
-        "compose = {}\n\
-         # These services are the nodes n1, n2 and so on. The others run too, but get no faults.\n\
-         services = {names}\n\
-         # The port inside the containers at which the nodes serve clients.\n\
-         {port}\n",
-        toml::Value::from(reference)
-    )
+/// Prints a line that may contain text from the Compose file.
+fn say(line: &str) {
+    eprintln!("{}", line.replace(char::is_control, " "));
 }
 
-/// Returns the file of a shipped system without the keys that start its nodes.
-fn without_nodes(shipped: Shipped) -> anyhow::Result<String> {
-    let mut table: toml::Table = shipped.text().parse()?;
-    ensure!(
-        table.remove("node").is_some(),
-        "{} has several roles, so its client does not fit a Compose file; omit --from",
-        shipped.name
-    );
-    table.retain(|key, _| !["network", "path", "build"].contains(&key));
-    if let Some(requires) = table.get_mut("requires").and_then(toml::Value::as_table_mut) {
-        requires.remove("programs");
+/// Returns sentences about the nodes and ports that were chosen, with the reasons.
+fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (index, Role { group, ports }) in roles.iter().enumerate() {
+        let reason = match group.product {
+            Some(product) if index > 0 => format!("they run {}, and get faults but no clients", product.name),
+            _ if !choices.services.is_empty() => "--services".to_owned(),
+            Some(product) => format!("they run {}", product.name),
+            None => "they have the same image".to_owned(),
+        };
+        lines.push(format!("nodes: {} ({reason})", group.names(", ")));
+        let numbers = ports.iter().map(|(port, _)| port).dedup().join(", ");
+        let sources = ports.iter().map(|(_, source)| source).unique().join(", ");
+        lines.push(format!("port: {numbers} ({sources})"));
     }
-    Ok(format!("\n{table}"))
+    let nodes = roles
+        .iter()
+        .flat_map(|role| &role.group.services)
+        .map(|node| &node.name)
+        .collect_vec();
+    let others = all
+        .iter()
+        .map(|service| &service.name)
+        .filter(|name| !nodes.contains(name))
+        .join(", ");
+    if !others.is_empty() {
+        lines.push(format!(
+            "not nodes: {others} (they run too, but are not killed or paused)"
+        ));
+    }
+    lines
 }
+
+fn system_file(reference: &str, roles: &[Role<'_>], client: &Client) -> String {
+    let names = |role: &Role<'_>| Value::from(role.group.services.iter().map(|it| it.name.as_str()).collect_vec());
+    let ports = roles
+        .iter()
+        .flat_map(|role| role.group.services.iter().zip(&role.ports));
+    let ports = ports
+        .map(|(service, (port, _))| (Value::from(service.name.as_str()), *port))
+        .collect_vec();
+    let port = match ports.iter().map(|(_, port)| port).all_equal_value() {
+        Ok(port) if roles.len() == 1 => port.to_string(),
+        _ => format!(
+            "{{ {} }}",
+            ports.iter().map(|(name, port)| format!("{name} = {port}")).join(", ")
+        ),
+    };
+    let mut text = format!("compose = {}\n", Value::from(reference));
+    if let [only] = roles {
+        text += "# These services are the nodes n1, n2 and so on. The others run too, but are not killed or paused.\n";
+        text += &format!("services = {}\n", names(only));
+    }
+    text += &format!("# The port inside the containers at which the nodes serve clients.\nport = {port}\n\n");
+    text += &client.text;
+    for (index, role) in roles.iter().enumerate().filter(|_| roles.len() > 1) {
+        let name = role.group.product.map_or("store", |product| product.name);
+        text += &format!("\n[[role]]\nname = \"{name}\"\nservices = {}\n", names(role));
+        if index > 0 {
+            text += "clients = false\n";
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests;

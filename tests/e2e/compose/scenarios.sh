@@ -134,9 +134,51 @@ END
   grep -q 'the service "join" exited 1.*cannot join' out err || fail "the failed service is not reported: $(cat out err)"
 }
 
+# The nodes have their own ports, and talk by multicast, by broadcast and through a proxy.
+no_way_around() {
+  mkdir project
+  cp "$tests/compose/beacon.py" project
+  cat >project/compose.yaml <<'END'
+x-node: &node {image: "localhost/toy:1", volumes: ["./beacon.py:/beacon.py:ro", "shared:/shared"]}
+services:
+  a: {<<: *node, expose: [7001], command: python3 -S /beacon.py a 7001}
+  b: {<<: *node, expose: [7002], command: python3 -S /beacon.py b 7002}
+  c: {<<: *node, expose: [7003], command: python3 -S /beacon.py c 7003}
+  proxy: {<<: *node, restart: on-failure, command: python3 -S /beacon.py proxy}
+volumes: {shared: {}}
+END
+  expect 0 "$tribunal" init --from-compose project/compose.yaml --services a,b,c
+  cp client.py project
+  sed -i "1i engine = \"$engine\"
+    s/^services.*/role = [{name = 'db', services = ['a', 'b']}, {name = 'witness', services = ['c'], clients = false}]/" project/store.toml
+  local run=("$tribunal" run --system project/store.toml --rate 5 --no-sensitivity) since path
+  during isolate
+  since=$EPOCHREALTIME
+  beacons() { # beacons NODE PATTERN: the matching lines of its log that were sent during the partition
+    awk -v since="$since" '$NF + 0 > since' "runs/run/latest/nodes/$1/log" | grep -E "^$2 "
+  }
+  has_many() { [ "$(beacons "$@" | wc -l)" -ge 20 ]; }
+  # The paths work within the majority, and the isolated node has tried them.
+  for path in multicast broadcast subnet proxy; do
+    eventually has_many n1 "got $path c"
+    eventually has_many n3 "got $path a"
+  done
+  since=$EPOCHREALTIME
+  for node in n1 n2 n3; do eventually has_many $node sent; done
+  ! beacons n2 'got \w+ [ac]' || fail "these beacons reached the isolated node"
+  ! beacons n1 'got \w+ b' && ! beacons n3 'got \w+ b' || fail "these beacons left the isolated node"
+  kill -TERM $pid
+  wait $pid
+  grep -q 'traffic could still pass through the shared volume /shared |' runs/run/latest/summary.md ||
+    fail "the shared volume is not reported: $(cat runs/run/latest/summary.md)"
+  for file in run.log runs/run/latest/{summary.md,report.html}; do
+    grep -q 'n1 = a, n2 = b, n3 = c' $file || fail "$file does not name the services"
+  done
+}
+
 engine_failures() {
   is_harness_error() { # is_harness_error TEXT FILE…
-    grep -q "lost control of the container of n[123]: $1" "${@:2}" || fail "the cause is not named: $(cat "${@:2}")"
+    grep -q "lost control of the container of n[123] (\w*): $1" "${@:2}" || fail "the cause is not named: $(cat "${@:2}")"
     grep -q '"findings": *\[\]' runs/run/latest/report.json || fail "the store was blamed: $(cat "${@:2}")"
   }
   mkdir broken

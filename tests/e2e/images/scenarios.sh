@@ -31,6 +31,29 @@ private_files() {
   [ "$(tar --sort=name -c project | sha256sum)" = "$before" ] || fail "the project has changed: $(ls -ln project)"
 }
 
+# Without an image, `read_only` protects the project. The run directory is inside it, as it is by default.
+read_only_project() {
+  echo mine >project/notes
+  cp "$tests/toy/server.py" project
+  cat >project/start.sh <<'END'
+for attempt in "chown -R 999 notes" "chmod 777 ." "touch $1/new" "rm notes"; do $attempt; done
+shift
+exec python3 -S server.py "$@"
+END
+  sed "s/^count.*/count = 1\nread_only = true/; s/python3 -S server.py WORKLOAD BUG/sh start.sh {folder} register none/" \
+    "$tests/toy/store.toml" >project/store.toml
+  mkdir project/runs
+  checksum() { tar --sort=name --exclude=runs -c project | sha256sum; }
+  local before run=("${run[@]}" --runs-dir project/runs --nemesis none --time-limit 1s)
+  before=$(checksum)
+  expect 0 "${run[@]}" --disk real
+  expect 0 "${run[@]}" --network auto
+  [ "$(checksum)" = "$before" ] || fail "the project has changed: $(ls -ln project)"
+  sed -i /^read_only/d project/store.toml
+  expect 0 "${run[@]}"
+  [ ! -e project/notes ] || fail "by default, a node may change the project"
+}
+
 own_settings() {
   local check="import os; assert (os.getuid(), sorted(os.getgroups()), os.environ['HOME']) == (4242, [77, 4242], '/app')"
   system '{"Entrypoint": ["python3", "-S", "server.py"], "WorkingDir": "/app", "User": "toy", "StopSignal": "SIGINT", "Volumes": {"/data": {}}}' \

@@ -5,12 +5,15 @@
 //! switch is attached from outside, with a TUN device in each container, so the images need nothing.
 
 mod assertions;
+mod attach;
+mod bypasses;
 mod container;
 mod engine;
 mod error;
 mod janitor;
 mod kind;
 mod mounts;
+mod resolved;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -21,7 +24,7 @@ use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -36,11 +39,13 @@ use self::janitor::{Janitor, Owner};
 pub use self::janitor::{remove_leftovers, serve_janitor};
 pub(crate) use self::mounts::MountMode;
 use self::mounts::PrivateMounts;
+#[doc(hidden)]
+pub use self::resolved::ResolvedProject;
 use self::rewrite::IsolatedProject;
 use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
-use crate::network::{Site, try_private_network};
+use crate::network::{Dialer, RoutedAddresses, Site, try_private_network};
 pub use crate::system::file::compose::{Compose, Service, services};
 use crate::system::file::declared::project_files;
 use crate::system::file::{SystemFile, SystemFileError};
@@ -113,6 +118,7 @@ impl Project {
         let mut isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
         let assertions = ContainerAssertions::attach(&mut isolated.config, &settings.services, run_dir);
         let assertions = assertions.map_err(ComposeError::io("create the directories for assertions"))?;
+        isolated.addresses.ports = (1..).map(NodeId).zip(settings.ports.iter().copied()).collect();
         for image in &isolated.native_images {
             engine.check_architecture(image)?;
         }
@@ -130,30 +136,37 @@ impl Project {
         })
     }
 
-    /// Returns the address of each node and of the clients.
-    pub(crate) fn addresses(&self) -> &BTreeMap<Site, Ipv4Addr> {
+    pub(crate) fn addresses(&self) -> &RoutedAddresses {
         &self.isolated.addresses
     }
 
-    /// Returns the names by which clients reach the nodes.
+    fn address(&self, node: NodeId) -> Ipv4Addr {
+        self.isolated.addresses.sites[&Site::Node(node)]
+    }
+
+    /// Returns the names by which clients reach the nodes and the other services.
     pub(crate) fn names(&self) -> &[(Ipv4Addr, String)] {
         &self.isolated.names
     }
 
-    /// Returns the port at which the nodes serve clients.
-    pub(crate) fn port(&self) -> u16 {
-        self.settings.port
-    }
-
     /// Builds or pulls the images as the Compose file says, and starts every service in the order of its dependencies.
-    pub(crate) fn up(&self, within: Duration) -> Result<(), WorldError> {
-        let containers = self.start_services(within);
+    pub(crate) fn up(self: &Arc<Self>, within: Duration, dialer: &Dialer) -> Result<(), WorldError> {
+        if let Some(network) = dialer.network() {
+            for path in bypasses::find(&self.isolated.config, &self.settings.services) {
+                network.add_bypass(path);
+            }
+        }
+        let containers = self.start_services(within, dialer);
         let containers = containers.map_err(|message| error_in(&self.file, &self.settings, message))?;
         self.containers.get_or_init(|| containers);
         Ok(())
     }
 
-    fn start_services(&self, within: Duration) -> Result<BTreeMap<NodeId, String>, ComposeError> {
+    fn start_services(
+        self: &Arc<Self>,
+        within: Duration,
+        dialer: &Dialer,
+    ) -> Result<BTreeMap<NodeId, String>, ComposeError> {
         // It may contain secrets from the environment, so it does not go into the run's directory.
         let file = tempfile::Builder::new().suffix(".json").tempfile();
         let file = file.and_then(|mut file| write!(file, "{}", self.isolated.config).map(|()| file));
@@ -170,6 +183,7 @@ impl Project {
             .compose(&self.name, &options, &["up", "--detach", "--build"], within)?;
 
         let listed = self.list(&self.engine)?;
+        self.attach_services(&listed, dialer)?;
         let containers = (1..).map(NodeId).zip(&self.settings.services).map(|(node, service)| {
             let container = listed.iter().find(|container| container.service == *service);
             let container = container.ok_or_else(|| ComposeError::NoContainer(service.clone()))?;

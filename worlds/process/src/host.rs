@@ -86,6 +86,11 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
         path.to_owned()
     }
 
+    /// Returns true if `name` is a host name of the node, other than n1, n2 and so on.
+    fn has_name(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Tells the host that the whole cluster has started.
     fn mark_ready(&self) {}
 

@@ -1,7 +1,9 @@
 //! The network between the nodes of a cluster.
 
 mod dialer;
+mod placement;
 mod private;
+pub(crate) mod unix_sockets;
 mod wiring;
 
 use std::fmt;
@@ -15,7 +17,7 @@ pub use tribunal_switch::{SetupError, Step};
 
 pub(crate) use self::dialer::{Dialer, accept};
 pub use self::private::try_private_network;
-pub(crate) use self::private::{PrivateNetwork, Rule, Site};
+pub(crate) use self::private::{PrivateNetwork, RoutedAddresses, Rule, Site};
 pub(crate) use self::wiring::{LinkLayer, Wiring};
 use crate::system::System;
 

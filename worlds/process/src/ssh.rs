@@ -146,7 +146,12 @@ impl SshFleet {
     fn first_missing(&self, capability: fn(&HostCapabilities) -> &Result<(), HostError>) -> Option<String> {
         self.hosts.iter().find_map(|(login, capabilities)| {
             let reason = capability(capabilities).as_ref().err()?;
-            Some(format!("{}: {reason}", login.destination))
+            let remedy = if self.settings.uses_sudo {
+                ""
+            } else {
+                " (or set `sudo = true` in [ssh])"
+            };
+            Some(format!("{}: {reason}{remedy}", login.destination))
         })
     }
 }

@@ -213,6 +213,9 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
         traits.protocol = Protocol::Messages;
     }
     traits.has_configured_client = true;
+    // The run reports a mistake in the file.
+    let compose = file.details().ok().and_then(|details| details.compose);
+    traits.node_names = compose.map(|compose| compose.services).unwrap_or_default();
     for (workload, functions) in file.functions_by_name() {
         traits.functions.insert(workload.to_owned(), functions);
     }

@@ -24,6 +24,7 @@ pub struct Job {
     pub(crate) image: Option<OsString>,
     pub(crate) image_options: ImageOptions,
     pub(crate) leaves_others: bool,
+    pub(crate) has_read_only_directory: bool,
 }
 
 impl Job {
@@ -40,6 +41,14 @@ impl Job {
     #[must_use]
     pub fn directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.directory = Some(absolute(directory));
+        self
+    }
+
+    /// Makes the working directory read-only, except for the directories of the log and the data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_only_directory(mut self) -> Self {
+        self.has_read_only_directory = true;
         self
     }
 

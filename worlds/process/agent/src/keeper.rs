@@ -108,6 +108,7 @@ pub(crate) fn keep_job() -> io::Result<u8> {
     let receipts = io::stdin().as_fd().try_clone_to_owned()?;
     let mut command = program(&job.words);
     command.stdin(File::open("/dev/null")?);
+    mounts::protect_directory(job)?;
     mounts::mount_data(job)?;
     if let Some(image) = &job.image {
         root::enter(Path::new(image), job)?;

@@ -80,6 +80,27 @@ pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
     mounted.map_err(with_context(format_args!("mount the data directory at {target:?}")))
 }
 
+/// Makes the job's directory read-only, if the job asks for that. A job in an image has a private view of it instead.
+pub(crate) fn protect_directory(job: &Job) -> io::Result<()> {
+    let (Some(directory), true, None) = (&job.directory, job.has_read_only_directory, &job.image) else {
+        return Ok(());
+    };
+    let protect = || {
+        let directory = Path::new(directory).canonicalize()?;
+        let own = job.log().parent().into_iter().chain(job.data.as_deref().map(Path::new));
+        // On an SSH host, the directory of the log does not exist.
+        let own: Vec<PathBuf> = own.filter_map(|path| path.canonicalize().ok()).collect();
+        make_private()?;
+        for path in own.iter().chain([&directory]) {
+            bind(path, path)?;
+        }
+        make_read_only_except(&directory, &own)
+    };
+    protect().map_err(with_context(format_args!(
+        "make {directory:?} read-only; run `tribunal doctor`"
+    )))
+}
+
 /// Lets a user pass through the directories above the job's paths that are closed to them, such as `/root`. Of such a
 /// directory, the user sees only the entries that lead to those paths.
 pub(crate) fn open_paths(job: &Job, ids: Ids) -> io::Result<()> {
@@ -155,10 +176,14 @@ fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Re
 
 /// Makes the mount at `top` read-only, with all mounts below it.
 pub(crate) fn make_read_only(top: &Path) -> io::Result<()> {
+    make_read_only_except(top, &[])
+}
+
+fn make_read_only_except(top: &Path, writable: &[PathBuf]) -> io::Result<()> {
     let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?).into_owned();
     let points = table.lines().filter_map(|line| line.split(' ').nth(4));
     let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
-    for point in points.filter(|point| point.starts_with(top)) {
+    for point in points.filter(|point| point.starts_with(top) && !writable.iter().any(|path| point.starts_with(path))) {
         // A mount that is hidden or closed to this process is out of the job's reach too.
         let Ok(status) = statvfs(&point) else { continue };
         // A user namespace may not drop these flags. They have the same values in both types.

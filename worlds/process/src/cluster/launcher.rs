@@ -136,6 +136,9 @@ impl Launcher {
         if let Some(path) = role.data_path.as_ref().filter(|_| role.image.is_none()) {
             job = job.data_at(path);
         }
+        if role.is_read_only {
+            job = job.read_only_directory();
+        }
         if !role.env.is_empty() {
             let values = self.values(file, node);
             for (name, value) in &role.env {

@@ -17,7 +17,7 @@ use crate::children::Process;
 use crate::client::ClientCuts;
 use crate::harness::Harness;
 use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
-use crate::network::{Dialer, LinkLayer, Rule, Site};
+use crate::network::{Dialer, LinkLayer, Rule, Site, unix_sockets};
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub(super) struct ClusterNetwork {
     /// Locked before `faults`, whenever both are needed.
     links: Mutex<LinkLayer>,
     faults: ActiveFaults<ImpairedLinks>,
+    /// The first process of each node that runs on this machine.
+    processes: Mutex<BTreeMap<NodeId, Process>>,
 }
 
 type LinkFault = ActiveFault<ImpairedLinks>;
@@ -79,6 +81,7 @@ impl ClusterNetwork {
             client_cuts: ClientCuts::new(links.dialer()),
             links: Mutex::new(links),
             faults: ActiveFaults::default(),
+            processes: Mutex::default(),
         }
     }
 
@@ -105,6 +108,10 @@ impl ClusterNetwork {
 
     /// Tells the proxies which process belongs to a node, so that they can identify its connections.
     pub(super) fn set_process(&self, node: NodeId, process: Option<Process>) {
+        match process {
+            Some(process) => lock(&self.processes).insert(node, process),
+            None => lock(&self.processes).remove(&node),
+        };
         if let Some(proxies) = lock(&self.links).proxies() {
             proxies.set_process(node, process);
         }
@@ -131,8 +138,7 @@ impl ClusterNetwork {
         let links = lock(&self.links);
         let rule = match &*links {
             LinkLayer::Switch { network, .. } => {
-                let routes = pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
-                Some(network.impair(routes, impairment(degradation(fault))))
+                Some(network.impair_nodes(&pairs, nodes, impairment(degradation(fault))))
             }
             _ if degradation(fault).is_some_and(|effect| !LinkConfig::default().add(effect)) => {
                 let kind = fault.kind();
@@ -201,8 +207,35 @@ impl ClusterNetwork {
         proxies.set_configs(configs);
     }
 
-    /// Returns whether a fault has affected traffic. A cut with a path around its proxies is never proved.
+    /// Returns whether a fault has affected traffic. The proof names the paths that could lead around the switch.
     pub(super) async fn effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let effect = self.effect_on_links(harness, fault, nodes).await;
+        let Effect::Proved(proof) = &effect else { return effect };
+        let bypasses = self
+            .faults
+            .with(fault, nodes, |active| active.state.rule.as_ref().map(Rule::bypasses));
+        let Some(mut paths) = bypasses.flatten() else {
+            return effect;
+        };
+        let (processes, run_dir) = (lock(&self.processes).clone(), self.layout.config.run_dir.clone());
+        let scan = move || unix_sockets::shared(&processes, &std::path::absolute(&run_dir).unwrap_or(run_dir));
+        // The harness has reported a panic of the scan.
+        let sockets = harness
+            .spawn_blocking("the scan of sockets", scan)
+            .await
+            .unwrap_or_default();
+        paths.extend(sockets.iter().map(|path| format!("the Unix socket {}", path.display())));
+        match paths.is_empty() {
+            true => effect,
+            false => Effect::Proved(format!(
+                "{proof}; traffic could still pass through {}",
+                paths.join(", ")
+            )),
+        }
+    }
+
+    /// Returns whether a fault has affected traffic on its links. A cut with a path around its proxies is never proved.
+    async fn effect_on_links(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let (effect, processes, pairs) = {
             let (links, faults) = (lock(&self.links), self.faults.lock());
             let Some(active) = faults.iter().find(|active| active.is(fault, nodes)) else {

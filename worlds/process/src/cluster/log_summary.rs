@@ -65,6 +65,13 @@ pub(super) fn log_summary(log: &Path) -> String {
         let printable = lines[index].chars().filter(|c| *c == '\t' || !c.is_control());
         summary.push(printable.take(LINE_MAX).collect());
     }
+    // A user namespace without root has only one user id.
+    if lines
+        .iter()
+        .any(|line| line.starts_with("chown:") && line.ends_with("Invalid argument"))
+    {
+        summary.push("(without root, a node cannot change owners; set `user` in the system file)".to_owned());
+    }
     if summary.is_empty() {
         return "(the log is empty)".to_owned();
     }

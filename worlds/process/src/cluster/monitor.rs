@@ -21,7 +21,7 @@ use super::probes::{Probe, ProbeError, Probes};
 use super::status::{self, NodeStatus, StatusError, Statuses};
 use super::supervisor::Supervisor;
 use crate::error::WorldError;
-use crate::system::file::SystemFile;
+use crate::system::file::{ClientKind, SystemFile};
 
 /// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -162,12 +162,22 @@ impl Monitor {
         let probes = layout
             .serving(running)
             .into_iter()
-            .map(|node| self.probes.named_leader(file, node));
+            .map(|node| self.named_leader(file, node));
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for named in join_all(probes).await.into_iter().flatten() {
             *votes.entry(named).or_default() += 1;
         }
         lock(&self.named_leaders).current(&votes)
+    }
+
+    /// Returns the leader as one node sees it.
+    async fn named_leader(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
+        match (&file.client, &file.leader) {
+            (ClientKind::Etcd(_), Some(probe)) if probe.is_client() => {
+                self.status(node).await.ok()?.leads().then_some(node)
+            }
+            _ => self.probes.named_leader(file, node).await,
+        }
     }
 
     /// Records changes of the leader until the future is dropped, if the system file has a `leader` probe.

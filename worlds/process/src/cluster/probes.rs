@@ -192,7 +192,15 @@ impl Probes {
             found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
         };
         let host = word.rsplit_once(':').map_or(word, |(host, _)| host);
-        only(word, &["client", "peer", "link"]).or_else(|| only(host, &["name", "host", "link_host"]))
+        let by_host_name = || {
+            let mut found = nodes
+                .iter()
+                .filter(|(node, _)| self.commands.launcher.host(*node).has_name(host));
+            found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
+        };
+        only(word, &["client", "peer", "link"])
+            .or_else(|| only(host, &["name", "host", "link_host"]))
+            .or_else(by_host_name)
     }
 }
 

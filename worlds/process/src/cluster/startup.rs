@@ -54,15 +54,21 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
             .map(|node| commands.prepare_node(file, node)),
     )
     .await?;
+    let mut groups = Vec::new();
     for (role, numbers) in layout.details.roles.iter() {
-        let nodes: Vec<NodeId> = numbers.map(NodeId).collect();
-        let (first, rest) = nodes.split_at(usize::from(role.bootstrap.is_some()));
-        for group in [first, rest].into_iter().filter(|group| !group.is_empty()) {
-            for node in group {
-                monitor.supervisor.start(&mut monitor.supervisor.lock(), *node)?;
-            }
-            monitor.wait_until_ready(timeout, true).await?;
+        let mut first: Vec<NodeId> = numbers.map(NodeId).collect();
+        let rest = first.split_off(usize::from(role.bootstrap.is_some()));
+        groups.extend([first, rest]);
+    }
+    // Compose has started all containers in its own order, and one that is not attached cannot reach one that is.
+    if layout.details.compose.is_some() {
+        groups = vec![groups.concat()];
+    }
+    for group in groups.into_iter().filter(|group| !group.is_empty()) {
+        for node in group {
+            monitor.supervisor.start(&mut monitor.supervisor.lock(), node)?;
         }
+        monitor.wait_until_ready(timeout, true).await?;
     }
     Ok(())
 }

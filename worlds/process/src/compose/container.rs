@@ -5,7 +5,7 @@
 //! engine fails, the state of the node is unknown, so the run ends with a harness error.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -125,6 +125,14 @@ impl Host for Container {
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {
         super::lacks(fault)
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        let own = self.project.address(self.node);
+        self.project
+            .names()
+            .iter()
+            .any(|(address, other)| *address == own && other == name)
     }
 
     fn mark_ready(&self) {
@@ -307,27 +315,12 @@ impl ContainerMonitor {
         let facts = self.engine(&["inspect", "--format", "{{.State.Pid}} {{.Config.StopSignal}}"])?;
         let (pid, stop_signal) = facts.split_once(' ').unwrap_or((&facts, "SIGTERM"));
         self.stop_signal.get_or_init(|| stop_signal.to_owned());
-        let Some(root) = pid.parse().ok().and_then(|pid| Process::with_pid(pid).ok()) else {
-            let is_running = self.engine(&["inspect", "--format", "{{.State.Running}}"])? == "true";
-            return if is_running {
-                Err(ComposeError::ProcessNotVisible)
-            } else {
-                Ok(None)
-            };
-        };
-        let namespace = File::open(format!("/proc/{pid}/ns/net"));
-        let cgroup = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-        if !root.is_alive() {
+        let Some((root, namespace)) = self.project.namespace_of(&self.id, pid)? else {
             return Ok(None);
-        }
-        // With an engine in a virtual machine, this pid belongs to an unrelated process, whose network is not ours.
-        if !cgroup.contains(&self.id) {
-            return Err(ComposeError::ProcessNotVisible);
-        }
-        let namespace = namespace.map_err(ComposeError::io("open the container's network"))?;
+        };
         // The network is gone only when the run has ended.
         if let Some(network) = self.dialer.network() {
-            network.attach(self.node, &namespace)?;
+            network.attach(self.project.address(self.node), &namespace)?;
         }
         self.is_attached.store(true, Ordering::SeqCst);
         Ok(Some(*self.status.root.get_or_init(|| root)))

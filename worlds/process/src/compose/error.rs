@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use tribunal_history::NodeId;
 use tribunal_switch::SetupError;
 
 use super::mounts::MountError;
@@ -62,6 +63,11 @@ pub(super) enum ComposeError {
     NoOwnNetwork(String),
     #[error("the nodes use the networks {0:?}; put them all on exactly one")]
     SeveralNetworks(Vec<String>),
+    #[error(
+        "the host name {0} belongs to a service that is not the node {0}; rename it, or put it at that position of \
+         `services`"
+    )]
+    ReservedName(NodeId),
     #[error("10.128.0.0/9 has no free network; set a `subnet` for the network in the Compose file")]
     NoFreeSubnet,
     #[error("the subnet of the network {0:?} is too small; use a shorter prefix")]

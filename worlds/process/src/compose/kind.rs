@@ -26,10 +26,7 @@ impl HostKind for Compose {
             &config.run_dir,
         )?);
         let addresses = Addresses::claim_with_ports(config.nodes, config.base_port)?;
-        let (directory, chosen) = (
-            config.run_dir.join("network"),
-            (project.addresses().clone(), project.port()),
-        );
+        let (directory, chosen) = (config.run_dir.join("network"), project.addresses().clone());
         let network = PrivateNetwork::routed(&config.trampoline, &directory, chosen, project.names(), config.seed);
         let wiring = Wiring::private(network, addresses, nodes)?;
         let open = |&node| Box::new(Container::new(Arc::clone(&project), node, wiring.links.dialer())) as Box<dyn Host>;
@@ -37,9 +34,10 @@ impl HostKind for Compose {
             nodes.iter().map(open).collect(),
             config.system.details()?.timeouts.build,
         );
+        let dialer = wiring.links.dialer();
         Ok(Deployment {
             // The nodes then take their containers over.
-            after_build: Box::new(move || project.up(timeout)),
+            after_build: Box::new(move || project.up(timeout, &dialer)),
             ..Deployment::new(wiring, hosts)
         })
     }

@@ -1,7 +1,7 @@
 //! Turns the output of `compose config` into a project that shares nothing with the user's own, and in which each node
 //! keeps its address across restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::Ipv4Addr;
@@ -12,7 +12,7 @@ use tribunal_history::NodeId;
 
 use super::error::ComposeError;
 use super::janitor::LABEL;
-use crate::network::Site;
+use crate::network::{RoutedAddresses, Site};
 
 /// Maximum number of replicas of a service. A /24 network has no addresses for more.
 const REPLICAS_MAX: u64 = 250;
@@ -63,8 +63,9 @@ pub(super) fn free_subnet() -> Result<Subnet, ComposeError> {
 #[derive(Debug)]
 pub(super) struct IsolatedProject {
     pub(super) config: Value,
-    pub(super) addresses: BTreeMap<Site, Ipv4Addr>,
-    /// Every name of every node.
+    /// The addresses, without the ports.
+    pub(super) addresses: RoutedAddresses,
+    /// Every name of every service on the network of the nodes.
     pub(super) names: Vec<(Ipv4Addr, String)>,
     /// The images of the services that do not ask for another platform.
     pub(super) native_images: BTreeSet<String>,
@@ -133,7 +134,10 @@ pub(super) fn rewrite(
 
     let mut rewritten = IsolatedProject {
         config: Value::Null,
-        addresses: [(Site::Clients, allocate()?)].into(),
+        addresses: RoutedAddresses {
+            sites: [(Site::Clients, allocate()?)].into(),
+            ..RoutedAddresses::default()
+        },
         names: Vec::new(),
         native_images: BTreeSet::new(),
     };
@@ -156,6 +160,7 @@ pub(super) fn rewrite(
                 );
             }
         }
+        let replicas = replica_count(&service.clone().into());
         let mut aliases = Vec::from_iter(service.remove("container_name"));
         let node = (1..).zip(nodes).find(|(_, node)| **node == name);
         let node = node.map(|(number, _)| NodeId(number));
@@ -178,14 +183,32 @@ pub(super) fn rewrite(
             let all = [own.unwrap_or_default(), aliases.clone()].concat();
             let all: BTreeSet<&str> = all.iter().filter_map(Value::as_str).collect();
             endpoint.insert("aliases".to_owned(), json!(all));
-            let Some(node) = node else { continue };
+            // A fixed address belongs to one container.
+            if *joined != network || replicas != 1 {
+                continue;
+            }
             let pinned = endpoint.get("ipv4_address").and_then(|it| it.as_str()?.parse().ok());
             let address = pinned.map_or_else(&mut allocate, Ok)?;
             endpoint.insert("ipv4_address".to_owned(), address.to_string().into());
-            rewritten.addresses.insert(Site::Node(node), address);
+            match node {
+                Some(node) => rewritten.addresses.sites.insert(Site::Node(node), address),
+                None => rewritten.addresses.services.insert(name.clone(), address),
+            };
             let names = [name.as_str()].into_iter().chain(all);
             let names = names.filter(|name| !name.contains(char::is_whitespace));
             rewritten.names.extend(names.map(|name| (address, name.to_owned())));
+        }
+    }
+    // Clients and commands use `{name}` as a host name.
+    for node in (1..).take(nodes.len()).map(NodeId) {
+        let own = rewritten.addresses.sites[&Site::Node(node)];
+        let name = node.to_string();
+        if rewritten
+            .names
+            .iter()
+            .any(|(address, other)| *other == name && *address != own)
+        {
+            return Err(ComposeError::ReservedName(node));
         }
     }
     // While containers stop and start, Podman's DNS server can be unreachable for half a minute.
@@ -216,7 +239,7 @@ fn replica_count(service: &Value) -> u64 {
     count.unwrap_or(1)
 }
 
-/// Replaces each service whose replicas are nodes by one service per replica, because a fixed address belongs to a
+/// Replaces each service that has replicas by one service per replica, because a fixed address belongs to a
 /// service. The replicas keep the service's name as a shared alias.
 fn split_replicas(config: &mut Value, nodes: &[String]) {
     let Some(services) = config.get_mut("services").and_then(Value::as_object_mut) else {
@@ -225,10 +248,8 @@ fn split_replicas(config: &mut Value, nodes: &[String]) {
     for name in services.keys().cloned().collect::<Vec<_>>() {
         let numbers = 1..=replica_count(&services[&name]).min(REPLICAS_MAX);
         let replicas: Vec<String> = numbers.map(|number| format!("{name}-{number}")).collect();
-        if !replicas
-            .iter()
-            .any(|it| nodes.contains(it) && !services.contains_key(it))
-        {
+        let is_needed = replicas.len() > 1 || replicas.iter().any(|it| nodes.contains(it));
+        if !is_needed || nodes.contains(&name) || replicas.iter().any(|it| services.contains_key(it)) {
             continue;
         }
         let Some(Value::Object(mut service)) = services.shift_remove(&name) else {
@@ -245,6 +266,13 @@ fn split_replicas(config: &mut Value, nodes: &[String]) {
             );
         }
         services.extend(replicas.iter().map(|replica| (replica.clone(), service.clone().into())));
+        // The shared alias replaces a link.
+        for links in services
+            .values_mut()
+            .filter_map(|it| it.get_mut("links")?.as_array_mut())
+        {
+            links.retain(|link| *link != name);
+        }
         for dependencies in services
             .values_mut()
             .filter_map(|it| it.get_mut("depends_on")?.as_object_mut())
@@ -325,7 +353,10 @@ mod tests {
             .iter()
             .map(|(at, name)| format!("{name}={}", at.octets()[3]))
             .collect();
-        assert_eq!(names, ["a=253", "first=253", "n2=253", "b=252", "n1=252"]);
+        assert_eq!(
+            names,
+            ["a=253", "first=253", "n2=253", "b=252", "n1=252", "monitor=251"]
+        );
         assert_eq!(Vec::from_iter(native_images), ["db"]);
     }
 
@@ -334,7 +365,7 @@ mod tests {
         let mut config = config();
         config["networks"]["default"]["ipam"] = json!({"config": [{"subnet": "172.30.0.0/16"}]});
         config["services"]["b"]["networks"]["default"] = json!({"ipv4_address": "172.30.255.254"});
-        let addresses = rewritten(config).expect("valid").addresses;
+        let addresses = rewritten(config).expect("valid").addresses.sites;
         let addresses: Vec<String> = addresses.values().map(ToString::to_string).collect();
         assert_eq!(addresses, ["172.30.255.254", "172.30.255.252", "172.30.255.253"]);
     }
@@ -352,7 +383,7 @@ mod tests {
         assert_eq!(services["b-2"]["networks"]["default"]["aliases"], json!(["b", "n2"]));
         let dependencies = services["a"]["depends_on"].as_object().expect("a map");
         assert_eq!(Vec::from_iter(dependencies.keys()), ["b-1", "b-2"]);
-        assert_eq!(rewritten.addresses.len(), 3);
+        assert_eq!(rewritten.addresses.sites.len(), 3);
     }
 
     #[test]
@@ -362,6 +393,12 @@ mod tests {
             ("/services/a", "network_mode", json!("host"), "remove `network_mode`"),
             ("/services/a/networks", "back", json!(null), "exactly one"),
             ("/services/a", "deploy", json!({"replicas": 3}), "has replicas"),
+            (
+                "/services",
+                "n1",
+                json!({"networks": {"default": null}}),
+                "the host name n1",
+            ),
             ("/services", "b", json!(null), "no active service \"b\""),
             (
                 "/networks/default/ipam",

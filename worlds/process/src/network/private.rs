@@ -7,14 +7,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use socket2::Socket;
 use tokio::net::{TcpSocket, TcpStream};
 use tribunal_history::NodeId;
-use tribunal_switch::{Device, Host, Hosts, Impairment, RuleId, SetupError, Step, Switch};
+use tribunal_switch::{Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
 
+use super::placement::ServicePlacement;
 use crate::addresses::{private_address, private_client};
 use crate::harness::Harness;
 use crate::helper;
@@ -59,8 +60,28 @@ pub(crate) struct PrivateNetwork {
     harness: Harness,
     /// The nodes that run on other machines.
     tunneled: Mutex<BTreeSet<NodeId>>,
-    /// The addresses of the hosts and the client port, if the nodes have networks of their own.
-    chosen: Option<(BTreeMap<Site, Ipv4Addr>, u16)>,
+    /// The addresses, if the nodes have networks of their own.
+    chosen: Option<RoutedAddresses>,
+    /// The names of the services that are attached and running.
+    running_services: Mutex<BTreeSet<String>>,
+    /// The paths between the nodes that do not lead through the switch.
+    bypasses: Mutex<BTreeSet<String>>,
+}
+
+/// The addresses of hosts that have networks of their own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoutedAddresses {
+    pub(crate) sites: BTreeMap<Site, Ipv4Addr>,
+    /// The client port of each node.
+    pub(crate) ports: BTreeMap<NodeId, u16>,
+    /// The hosts that are not nodes, by name.
+    pub(crate) services: BTreeMap<String, Ipv4Addr>,
+}
+
+impl RoutedAddresses {
+    fn all(&self) -> Vec<Ipv4Addr> {
+        self.sites.values().chain(self.services.values()).copied().collect()
+    }
 }
 
 impl PrivateNetwork {
@@ -85,6 +106,8 @@ impl PrivateNetwork {
             hosts,
             harness: Harness::current(),
             chosen: None,
+            running_services: Mutex::default(),
+            bypasses: Mutex::default(),
             tunneled: Mutex::default(),
         })
     }
@@ -92,27 +115,23 @@ impl PrivateNetwork {
     /// Replaces the host of a node by a device that leads to another machine.
     pub(crate) fn tunnel(&self, node: NodeId, device: Device) {
         self.switch.plug(Site::Node(node).address(), device);
-        self.tunneled
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(node);
+        lock(&self.tunneled).insert(node);
     }
 
     /// Like [`PrivateNetwork::start`], but creates only the host of the clients. The nodes have networks of
-    /// their own, with the `chosen` addresses and client port; see [`PrivateNetwork::attach`].
+    /// their own, with the `chosen` addresses; see [`PrivateNetwork::attach`].
     pub(crate) fn routed(
         helper: &Path,
         directory: &Path,
-        chosen: (BTreeMap<Site, Ipv4Addr>, u16),
+        chosen: RoutedAddresses,
         names: &[(Ipv4Addr, String)],
         seed: u64,
     ) -> Result<Self, SetupError> {
-        let (clients, addresses) = (Site::Clients, &chosen.0);
+        let (clients, addresses) = (Site::Clients, &chosen.sites);
         let names = [names, &[(addresses[&clients], clients.name())]].concat();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
         let switch = start_switch(seed)?;
-        let peers: Vec<Ipv4Addr> = addresses.values().copied().collect();
-        let (host, device) = hosts.create_routed(&clients.name(), addresses[&clients], &peers)?;
+        let (host, device) = hosts.create_routed(&clients.name(), addresses[&clients], &chosen.all())?;
         switch.plug(addresses[&clients], device);
         Ok(Self {
             switch,
@@ -121,26 +140,48 @@ impl PrivateNetwork {
             harness: Harness::current(),
             tunneled: Mutex::default(),
             chosen: Some(chosen),
+            running_services: Mutex::default(),
+            bypasses: Mutex::default(),
         })
     }
 
-    /// Diverts the traffic between a node's own network and the other hosts through the switch.
-    pub(crate) fn attach(&self, node: NodeId, namespace: &File) -> Result<(), SetupError> {
-        let own = self.address(Site::Node(node));
-        let peers: Vec<Ipv4Addr> = self.chosen.iter().flat_map(|(all, _)| all.values().copied()).collect();
-        self.switch.plug(own, Device::tun_in(namespace, own, &peers)?);
+    /// Diverts the traffic between the host with the address `own` and the other hosts through the switch.
+    pub(crate) fn attach(&self, own: Ipv4Addr, namespace: &File) -> Result<(), SetupError> {
+        let peers = self.chosen.as_ref().map(RoutedAddresses::all).unwrap_or_default();
+        let mut device = Device::tun_in(namespace, own, &peers)?;
+        match device.divert_broadcasts(namespace, own) {
+            // ENODEV: the container has exited in the meantime.
+            Err(error) if error.raw_os_error() != Some(nix::libc::ENODEV) => self.add_bypass(format!(
+                "multicast and broadcast, which need the kernel modules sch_ingress, cls_u32 and act_mirred ({error})"
+            )),
+            _ => {}
+        }
+        self.switch.plug(own, device);
         Ok(())
     }
 
+    /// Records a path between the nodes that does not lead through the switch.
+    pub(crate) fn add_bypass(&self, path: String) {
+        lock(&self.bypasses).insert(path);
+    }
+
+    /// Records whether a service that is not a node is running.
+    pub(crate) fn set_running(&self, service: &str, is_running: bool) {
+        match is_running {
+            true => lock(&self.running_services).insert(service.to_owned()),
+            false => lock(&self.running_services).remove(service),
+        };
+    }
+
     fn address(&self, site: Site) -> Ipv4Addr {
-        let chosen = self.chosen.as_ref().and_then(|(all, _)| all.get(&site).copied());
+        let chosen = self.chosen.as_ref().and_then(|chosen| chosen.sites.get(&site).copied());
         chosen.unwrap_or_else(|| site.address())
     }
 
     /// Returns the address at which a node serves clients.
     pub(crate) fn client_address(&self, node: NodeId) -> SocketAddr {
-        match &self.chosen {
-            Some((_, port)) => (self.address(Site::Node(node)), *port).into(),
+        match self.chosen.as_ref().and_then(|chosen| chosen.ports.get(&node)) {
+            Some(port) => (self.address(Site::Node(node)), *port).into(),
             None => private_client(node),
         }
     }
@@ -163,7 +204,43 @@ impl PrivateNetwork {
         Rule {
             id: self.switch.add(links, impairment),
             network: Arc::downgrade(self),
+            placement: None,
         }
+    }
+
+    /// Impairs the links between these pairs of nodes, and the links of the services that would lead around them.
+    /// `targets` are the nodes at which the fault is aimed.
+    pub(crate) fn impair_nodes(
+        self: &Arc<Self>,
+        pairs: &BTreeSet<(NodeId, NodeId)>,
+        targets: &[NodeId],
+        impairment: Impairment,
+    ) -> Rule {
+        let nodes = self.chosen.iter().flat_map(|chosen| chosen.ports.keys().copied());
+        let placement = ServicePlacement::choose(nodes, pairs, targets);
+        let routes = pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
+        Rule {
+            id: self
+                .switch
+                .add(routes.flat_map(|route| self.links(route, placement)), impairment),
+            network: Arc::downgrade(self),
+            placement,
+        }
+    }
+
+    /// Returns the links of a route. The services share the routes of the node with which they are placed.
+    fn links(&self, (from, to): Route, placement: Option<ServicePlacement>) -> Vec<Link> {
+        let hosts = |site| {
+            let has_services = placement.is_some_and(|placement| site == Site::Node(placement.node));
+            let services = self
+                .chosen
+                .iter()
+                .filter(|_| has_services)
+                .flat_map(|chosen| chosen.services.values());
+            services.copied().chain([self.address(site)]).collect::<Vec<_>>()
+        };
+        let links = |from| hosts(to).into_iter().map(move |to| (from, to));
+        hosts(from).into_iter().flat_map(links).collect()
     }
 
     /// Returns the number of bytes that the switch has delivered on a route.
@@ -172,12 +249,7 @@ impl PrivateNetwork {
     }
 
     fn socket(&self, site: Site) -> Result<Socket, SetupError> {
-        let is_tunneled = |node| {
-            self.tunneled
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .contains(&node)
-        };
+        let is_tunneled = |node| lock(&self.tunneled).contains(&node);
         let site = match site {
             Site::Node(node) if is_tunneled(node) => Site::Clients,
             site => site,
@@ -199,6 +271,10 @@ impl PrivateNetwork {
     }
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn start_switch(seed: u64) -> Result<Switch, SetupError> {
     let harness = Harness::current();
     let report = move |error| harness.report(format_args!("the packet switch failed: {error}"));
@@ -216,18 +292,37 @@ fn network_command(helper: &Path) -> Command {
 pub(crate) struct Rule {
     id: RuleId,
     network: Weak<PrivateNetwork>,
+    placement: Option<ServicePlacement>,
 }
 
 impl Rule {
     /// Returns the traffic that the rule has affected on a route.
-    pub(crate) fn affected(&self, (from, to): Route) -> BlockedTraffic {
-        let network = self.network.upgrade();
-        let traffic = network.map(|it| it.switch.affected(self.id, (it.address(from), it.address(to))));
-        let traffic = traffic.unwrap_or_default();
-        BlockedTraffic {
-            bytes: traffic.bytes,
-            dials: traffic.dials,
+    pub(crate) fn affected(&self, route: Route) -> BlockedTraffic {
+        let mut total = BlockedTraffic::default();
+        if let Some(network) = self.network.upgrade() {
+            for link in network.links(route, self.placement) {
+                let traffic = network.switch.affected(self.id, link);
+                total.bytes += traffic.bytes;
+                total.dials += traffic.dials;
+            }
         }
+        total
+    }
+
+    /// Returns the known paths on which traffic could get around the rule.
+    pub(crate) fn bypasses(&self) -> Vec<String> {
+        let Some(network) = self.network.upgrade() else {
+            return Vec::new();
+        };
+        let mut paths = Vec::from_iter(lock(&network.bypasses).iter().cloned());
+        if self.placement.is_some_and(|placement| placement.can_relay) {
+            paths.extend(
+                lock(&network.running_services)
+                    .iter()
+                    .map(|name| format!("the service {name}")),
+            );
+        }
+        paths
     }
 }
 

@@ -3,7 +3,6 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::install::CACHE;
 use super::upload::ENTRIES_MAX;
 use crate::error::WorldError;
 
@@ -36,9 +35,9 @@ pub(super) enum HostError {
          tribunal-agent --target {host}-unknown-linux-musl`, and set `agent` in [ssh] to its path"
     )]
     AgentArchitecture { host: String, agent: &'static str },
-    #[error("cannot copy the agent to ~/{CACHE}: {0}")]
-    AgentCopy(Box<Self>),
-    #[error("the agent does not start: {0}")]
+    #[error("cannot copy the agent to {0}: {1}")]
+    AgentCopy(String, Box<Self>),
+    #[error("the agent does not start: {0}; if its directory is mounted `noexec`, set `agent_directory` in [ssh]")]
     AgentStart(Box<Self>),
     #[error(transparent)]
     Pattern(#[from] glob::PatternError),

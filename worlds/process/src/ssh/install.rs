@@ -1,7 +1,7 @@
 //! Logs in to a host and installs the agent there.
 //!
-//! `ssh` passes its command to the user's login shell. The commands here are fixed texts with numbers in them. Paths and
-//! words from the system file travel in the agent's messages, and so never reach a shell.
+//! `ssh` passes its command to the user's login shell. The commands here are fixed texts with numbers and one checked path.
+//! Other paths and words from the system file travel in the agent's messages, and so never reach a shell.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -75,7 +75,12 @@ impl Login {
             config: settings.config.clone(),
             agent: String::new(),
         };
-        let probe = format!("echo; echo {FACTS_PREFIX} $(uname -sm) $SSH_CONNECTION; ls {CACHE} 2>/dev/null; true");
+        // The agents get a directory of their own, because old ones are deleted.
+        let cache = settings
+            .agent_directory
+            .as_ref()
+            .map_or(CACHE.to_owned(), |path| format!("{path}/tribunal-agents"));
+        let probe = format!("echo; echo {FACTS_PREFIX} $(uname -sm) $SSH_CONNECTION; ls {cache} 2>/dev/null; true");
         let printed = login
             .run(&probe, None, LOGIN_TIMEOUT)
             .map_err(|cause| HostError::Login {
@@ -107,15 +112,15 @@ impl Login {
         let name = format!("agent-{}", hex::encode(&Sha256::digest(identity)[..8]));
         if printed.lines().all(|line| line != name) {
             let copy = format!(
-                "mkdir -p {CACHE} && cd {CACHE} && find . -maxdepth 1 -name \"agent-*\" -mtime +7 -delete && \
+                "mkdir -p {cache} && cd {cache} && find . -maxdepth 1 -name \"agent-*\" -mtime +7 -delete && \
                  cat > agent-$$ && test $(wc -c < agent-$$) -eq {} && chmod 755 agent-$$ && mv agent-$$ {name}",
                 metadata.len()
             );
             let copied = login.run(&copy, Some(file), COPY_TIMEOUT);
-            copied.map_err(|cause| HostError::AgentCopy(cause.into()))?;
+            copied.map_err(|cause| HostError::AgentCopy(cache.clone(), cause.into()))?;
         }
         let sudo = if settings.uses_sudo { "sudo -n " } else { "" };
-        login.agent = format!("exec {sudo}{CACHE}/{name} {} remote", tribunal_agent::VERB);
+        login.agent = format!("exec {sudo}{cache}/{name} {} remote", tribunal_agent::VERB);
         Ok(login)
     }
 

@@ -189,6 +189,14 @@ impl Remote {
         let mut setup = setup(&fleet.settings, &node.to_string());
         setup.network = network.map(|_| network_settings(node, nodes));
         let session = Session::open(login, setup, &directory.join("ssh.log")).map_err(&failed)?;
+        if fleet.settings.keeps_data {
+            let location = format!(
+                "{}:{}\n",
+                login.destination,
+                session.directory.join(wire::DATA).display()
+            );
+            fs::write(directory.join("kept-data.txt"), location).map_err(local)?;
+        }
         let connection = &session.connection;
         connection.report_to(Harness::current(), format!("SSH host {}", login.destination));
         if let Some(network) = network {

@@ -10,8 +10,8 @@ use tappers::Interface;
 use tappers::linux::{Tap, Tun};
 
 use crate::error::{During as _, SetupError, Step};
-use crate::netlink;
 use crate::packet::{Framing, mac};
+use crate::{broadcast, netlink};
 
 /// Name of the TAP device, which is the only interface of its host.
 const TAP: &str = "eth0";
@@ -24,9 +24,22 @@ const TUN: &str = "tribunal%d";
 pub struct Device {
     pub(crate) fd: OwnedFd,
     pub(crate) framing: Framing,
+    /// The broadcast address of a TUN device's network. Its packets have no Ethernet header that would mark them.
+    pub(crate) broadcast: Option<Ipv4Addr>,
+    /// Its name in its namespace; empty if another process has created it.
+    name: String,
 }
 
 impl Device {
+    pub(crate) fn from_fd(fd: OwnedFd, framing: Framing) -> Self {
+        Self {
+            fd,
+            framing,
+            broadcast: None,
+            name: String::new(),
+        }
+    }
+
     /// Creates `eth0` with `address` in a /24 network, in the network namespace of the calling thread.
     pub(crate) fn tap(address: Ipv4Addr) -> Result<Self, SetupError> {
         let tap = Interface::new(TAP).and_then(Tap::new_named).during(Step::Device)?;
@@ -62,15 +75,19 @@ impl Device {
     /// # Errors
     /// Returns an error if the process lacks `CAP_SYS_ADMIN` or `CAP_NET_ADMIN`.
     pub fn tun_in(namespace: &fs::File, own: Ipv4Addr, peers: &[Ipv4Addr]) -> Result<Self, SetupError> {
-        let inside = || {
-            setns(namespace, CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
-            Self::tun(own, peers.iter().copied())
-        };
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().spawn_scoped(scope, inside);
-            let joined = thread.during(Step::Helper)?.join();
-            joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        in_namespace(namespace, || Self::tun(own, peers.iter().copied()))?
+    }
+
+    /// Also diverts the multicasts and broadcasts of the interface with the address `own` into this device, which
+    /// [`Device::tun_in`] has created in `namespace`. It turns IPv6 off for that interface. Unlike the routes, these
+    /// changes last as long as the interface, so the namespace must be a disposable one.
+    ///
+    /// # Errors
+    /// Returns an error if the kernel lacks one of the modules `sch_ingress`, `cls_u32` and `act_mirred`.
+    pub fn divert_broadcasts(&mut self, namespace: &fs::File, own: Ipv4Addr) -> io::Result<()> {
+        let diverted = in_namespace(namespace, || broadcast::divert(&self.name, own));
+        self.broadcast = diverted.map_err(io::Error::other)??;
+        Ok(())
     }
 
     /// Creates a device from a descriptor that carries one Ethernet frame per read and write, such as a datagram socket
@@ -80,8 +97,7 @@ impl Device {
     /// Returns an error if the descriptor cannot be made nonblocking.
     pub fn ethernet(fd: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&fd, true)?;
-        let framing = Framing::Ethernet;
-        Ok(Self { fd, framing })
+        Ok(Self::from_fd(fd, Framing::Ethernet))
     }
 
     fn new(device: &impl AsFd, name: &str, framing: Framing) -> io::Result<Self> {
@@ -89,8 +105,24 @@ impl Device {
         let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
         let fd = device.as_fd().try_clone_to_owned()?;
         rustix::io::ioctl_fionbio(&fd, true)?;
-        Ok(Self { fd, framing })
+        Ok(Self {
+            name: name.to_owned(),
+            ..Self::from_fd(fd, framing)
+        })
     }
+}
+
+/// Calls `act` on a thread in another network namespace.
+fn in_namespace<T: Send>(namespace: &fs::File, act: impl FnOnce() -> T + Send) -> Result<T, SetupError> {
+    let inside = || {
+        setns(namespace, CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
+        Ok(act())
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, inside);
+        let joined = thread.during(Step::Helper)?.join();
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 impl From<Device> for OwnedFd {

@@ -145,7 +145,7 @@ impl Hosts {
         let ticket = self.directory.join(format!("{address}.json"));
         let contents = serde_json::to_vec(&contents).during(Step::Helper)?;
         fs::write(&ticket, contents).during(Step::Helper)?;
-        Ok((Host { namespace, ticket }, Device { fd, framing }))
+        Ok((Host { namespace, ticket }, Device::from_fd(fd, framing)))
     }
 
     /// Returns a new, nonblocking TCP socket on a host. It stays on that host, whichever thread uses it.
@@ -304,6 +304,28 @@ fn set_names(name: &str, resolver: &[(PathBuf, PathBuf)]) -> Result<(), SetupErr
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).during(Step::Names)?;
     for (source, target) in resolver {
         mount(Some(source), target, none, MsFlags::MS_BIND, none).during(Step::Names)?;
+    }
+    show_own_interfaces().during(Step::Names)
+}
+
+/// Makes `/sys/class/net` list the interfaces of this network namespace, instead of the machine's. The rest of `/sys`
+/// stays, because a new one would lack the cgroups.
+fn show_own_interfaces() -> nix::Result<()> {
+    let (interfaces, none) = (Path::new("/sys/class/net"), None::<&str>);
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    // A container that hides parts of /sys does not allow another one. Few programs read these files.
+    if mount(Some("sysfs"), interfaces, Some("sysfs"), flags, none).is_err() {
+        return Ok(());
+    }
+    // The second mount covers the new sysfs.
+    for part in ["devices/virtual/net", "class/net"] {
+        mount(
+            Some(&interfaces.join(part)),
+            &Path::new("/sys").join(part),
+            none,
+            MsFlags::MS_BIND,
+            none,
+        )?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@
 #![doc(hidden)]
 #![expect(clippy::disallowed_methods, reason = "the switch forwards real packets in real time")]
 
+mod broadcast;
 mod device;
 mod error;
 mod fabric;

@@ -4,9 +4,9 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use nix::libc::{
-    AF_INET, IFA_BROADCAST, IFA_LOCAL, IFF_UP, IFLA_ADDRESS, IFLA_IFNAME, IFLA_TXQLEN, NLM_F_ACK, NLM_F_CREATE,
-    NLM_F_REQUEST, RT_SCOPE_LINK, RT_TABLE_MAIN, RTA_DST, RTA_OIF, RTA_PREFSRC, RTM_NEWADDR, RTM_NEWLINK, RTM_NEWROUTE,
-    RTN_UNICAST, RTPROT_BOOT,
+    AF_INET, ETH_P_IP, IFA_BROADCAST, IFA_LOCAL, IFF_UP, IFLA_ADDRESS, IFLA_IFNAME, IFLA_TXQLEN, NLM_F_ACK,
+    NLM_F_CREATE, NLM_F_REQUEST, RT_SCOPE_LINK, RT_TABLE_MAIN, RTA_DST, RTA_OIF, RTA_PREFSRC, RTM_NEWADDR, RTM_NEWLINK,
+    RTM_NEWQDISC, RTM_NEWROUTE, RTM_NEWTFILTER, RTN_UNICAST, RTPROT_BOOT, TCA_KIND, TCA_OPTIONS,
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netdevice, recv, send, socket_with};
 
@@ -81,4 +81,71 @@ pub(crate) fn add_route(device: &str, own: Ipv4Addr, (peer, prefix): (Ipv4Addr, 
         &attribute(RTA_OIF, &index(device)?),
     ];
     request(RTM_NEWROUTE, NLM_F_CREATE, &parts)
+}
+
+/// What a filter does with the packets that it matches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Forwarding {
+    /// The other device sends them instead.
+    MoveSent,
+    /// The other device receives them instead.
+    MoveReceived,
+    /// The other device receives them too.
+    CopyReceived,
+}
+
+/// Returns a `tcmsg`.
+fn traffic_control_header(device: &str, handle: u32, parent: u32, info: u32) -> io::Result<Vec<u8>> {
+    let [handle, parent, info] = [handle, parent, info].map(u32::to_ne_bytes);
+    Ok([[0; 4], index(device)?, handle, parent, info].concat())
+}
+
+/// Lets a device have filters, like `tc qdisc add dev DEVICE clsact`.
+pub(crate) fn enable_filters(device: &str) -> io::Result<()> {
+    let header = traffic_control_header(device, 0xffff_0000, 0xffff_fff1, 0)?; // TC_H_CLSACT
+    request(
+        RTM_NEWQDISC,
+        NLM_F_CREATE,
+        &[&header, &attribute(TCA_KIND, b"clsact\0")],
+    )
+}
+
+/// Passes the IPv4 packets of `device` for a network to the device `to`, with the classifier of tc-u32(8) and the
+/// action of tc-mirred(8). The numbers are those of `linux/pkt_cls.h` and `linux/tc_act/tc_mirred.h`.
+pub(crate) fn add_filter(
+    device: &str,
+    (network, prefix): (Ipv4Addr, u8),
+    forwarding: Forwarding,
+    to: &str,
+) -> io::Result<()> {
+    let (hook, verdict, action): (u32, u32, u32) = match forwarding {
+        Forwarding::MoveSent => (0xffff_fff3, 4, 1), // egress, TC_ACT_STOLEN, TCA_EGRESS_REDIR
+        Forwarding::MoveReceived => (0xffff_fff2, 4, 3), // ingress, TC_ACT_STOLEN, TCA_INGRESS_REDIR
+        Forwarding::CopyReceived => (0xffff_fff2, 3, 4), // ingress, TC_ACT_PIPE, TCA_INGRESS_MIRROR
+    };
+    let mirred = [
+        [0, 0, verdict, 0, 0, action].map(u32::to_ne_bytes).as_flattened(),
+        &index(to)?,
+    ]
+    .concat();
+    // TCA_ACT_KIND, and TCA_ACT_OPTIONS with TCA_MIRRED_PARMS
+    let mirred = [attribute(1, b"mirred\0"), attribute(2, &attribute(2, &mirred))].concat();
+    let selector: [&[u8]; 6] = [
+        &[1, 0, 1, 0], // TC_U32_TERMINAL, one key
+        &[0; 12],
+        &(u32::MAX << (32 - prefix)).to_be_bytes(),
+        &network.octets(),
+        &16_u32.to_ne_bytes(), // the offset of the destination address
+        &[0; 4],
+    ];
+    // TCA_U32_SEL, and TCA_U32_ACT with its first action
+    let options = [attribute(5, &selector.concat()), attribute(7, &attribute(1, &mirred))].concat();
+    let priority_and_protocol = 1 << 16 | u32::from((ETH_P_IP as u16).to_be());
+    let header = traffic_control_header(device, 0, hook, priority_and_protocol)?;
+    let parts: [&[u8]; 3] = [
+        &header,
+        &attribute(TCA_KIND, b"u32\0"),
+        &attribute(TCA_OPTIONS, &options),
+    ];
+    request(RTM_NEWTFILTER, NLM_F_CREATE, &parts)
 }

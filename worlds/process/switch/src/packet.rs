@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 const ETHERNET_BYTES: usize = 14;
 const ETHERTYPE_IPV4: [u8; 2] = [8, 0];
 const ETHERTYPE_ARP: [u8; 2] = [8, 6];
+const PROTOCOL_IGMP: u8 = 2;
 const PROTOCOL_TCP: u8 = 6;
 
 const FIN: u8 = 1;
@@ -49,7 +50,12 @@ impl<'a> Packet<'a> {
                 [first, ..] if first & 1 == 1 => Some(Destination::All),
                 [_, _, address @ ..] => Some(Destination::Host(address.into())),
             },
-            Framing::Ip => Some(Destination::Host(field::<4>(self.ip()?, 16)?.into())),
+            Framing::Ip => match Ipv4Addr::from(field::<4>(self.ip()?, 16)?) {
+                // The kernel's membership reports would count as proof of a fault.
+                _ if self.bytes[9] == PROTOCOL_IGMP => None,
+                to if to.is_multicast() || to.is_broadcast() => Some(Destination::All),
+                to => Some(Destination::Host(to)),
+            },
         }
     }
 

@@ -193,8 +193,8 @@ impl SwitchState {
             };
             let mut submit = |to| self.with_fabric(|fabric, deliver| fabric.submit((from, to), packet, now, deliver));
             match packet.destination() {
-                Some(Destination::Host(to)) => submit(to),
-                Some(Destination::All) => hosts.keys().copied().filter(|to| *to != from).for_each(submit),
+                Some(Destination::Host(to)) if Some(to) != device.broadcast => submit(to),
+                Some(_) => hosts.keys().copied().filter(|to| *to != from).for_each(submit),
                 None => {}
             }
         }

@@ -64,7 +64,9 @@ def set_up() -> None:
         if host == members[0] and "setName" not in client.admin.command("hello"):
             hosts = [{"_id": number, "host": member} for number, member in enumerate(members)]
             settings = {"electionTimeoutMillis": 2000, "heartbeatIntervalMillis": 500}
-            client.admin.command("replSetInitiate", {"_id": "tribunal", "members": hosts, "settings": settings})
+            replication = client.admin.command("getCmdLineOpts")["parsed"]["replication"]
+            name = replication.get("replSet") or replication["replSetName"]
+            client.admin.command("replSetInitiate", {"_id": name, "members": hosts, "settings": settings})
         everywhere = documents.with_options(write_concern=WriteConcern(len(members), j=True))
         everywhere.replace_one({"_id": "set"}, {"value": []}, upsert=True)
     except PyMongoError as error:

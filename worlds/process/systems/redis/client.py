@@ -1,4 +1,4 @@
-"""A client of one Redis server, with Sentinel or in a cluster: `client.py HOST:PORT REPLICAS_TO_WAIT_FOR`."""
+"""A client of one Redis server, with Sentinel or in a cluster: `client.py HOST:PORT REPLICAS_TO_WAIT_FOR [PASSWORD]`."""
 
 import sys
 from typing import Any
@@ -13,16 +13,21 @@ SET, READS = "{set}", "{set}reads"
 
 
 class Client:
-    def __init__(self, address: str, replicas: str) -> None:
+    def __init__(self, address: str, replicas: str, password: str | None = None) -> None:
         self.host, port = address.rsplit(":", 1)
-        self.port, self.replicas = int(port), int(replicas)
+        self.port, self.replicas, self.password = int(port), int(replicas), password
         self.server: Any = None
 
     def handle(self, kind: str, request: Body) -> Body | None:
         try:
             # A retry could apply a command twice, and WAIT covers only the writes of its own connection.
             self.server = self.server or redis.Redis(
-                self.host, self.port, socket_timeout=2, retry=Retry(NoBackoff(), 0), single_connection_client=True
+                self.host,
+                self.port,
+                password=self.password,
+                socket_timeout=2,
+                retry=Retry(NoBackoff(), 0),
+                single_connection_client=True,
             )
         except redis.RedisError as error:
             raise Failed(UNAVAILABLE, error) from error

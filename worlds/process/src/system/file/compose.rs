@@ -1,18 +1,28 @@
-//! The keys `compose`, `services`, `port`, `engine` and `mounts`: nodes that are the services of a Compose file.
+//! The keys `compose`, `services`, `port`, `engine` and `mounts`, and the roles of nodes that are the services of a Compose file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::NodeCommand;
 use super::Spanned;
 use super::declared::{ComposeFileError, DeclaredService, file_services, project_services};
 use super::error::{Mistake, unknown};
+use super::node::{self, NodeTable};
+use super::roles::{Role, Roles};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
 use crate::system::template::Template;
 
 /// Maximum number of nodes.
 const NODES_MAX: usize = 9;
+
+/// The error for a key that only a Compose file can have.
+pub(super) const NEEDS_COMPOSE: &str =
+    "this key describes a Compose file; add `compose = \"compose.yaml\"`, or remove it";
 
 /// Nodes that are the services of a Compose file.
 #[derive(Clone, Debug)]
@@ -22,8 +32,10 @@ pub struct Compose {
     pub file: PathBuf,
     /// The services that are n1, n2 and so on. The replicas of a service `db` are `db-1`, `db-2` and so on.
     pub services: Vec<String>,
-    /// The port at which they serve clients.
+    /// The port at which the first of them serves clients.
     pub port: u16,
+    /// The client port of each of them.
+    pub(crate) ports: Vec<u16>,
     /// The engine, if the system file chooses one.
     pub engine: Option<EngineKind>,
     /// The profiles that the nodes need.
@@ -92,29 +104,50 @@ fn nodes_named<'a>(name: &str, all: &'a [DeclaredService]) -> Option<Vec<(String
     })
 }
 
-/// The keys `services`, `port`, `engine` and `mounts`.
-type Keys = (
-    Option<Spanned<Vec<Spanned<String>>>>,
-    Option<Spanned<u16>>,
-    Option<Spanned<EngineKind>>,
-    BTreeMap<Spanned<String>, MountMode>,
-);
+/// The ports at which the nodes serve clients.
+#[derive(Deserialize, JsonSchema)]
+#[serde(
+    untagged,
+    expecting = "expected a port from 1 to 65533, or a table with the port of each service"
+)]
+pub(crate) enum Ports {
+    /// The port of every node that serves clients.
+    Same(u16),
+    /// The port of each service.
+    ByService(BTreeMap<String, u16>),
+}
 
-/// Checks the keys. If there is a Compose file, returns a stand-in for the command of the nodes, and the settings.
+/// A list of services.
+pub(super) type ServiceNames = Spanned<Vec<Spanned<String>>>;
+
+/// The keys that describe the nodes of a Compose file.
+pub(super) struct ComposeKeys {
+    pub(super) services: Option<ServiceNames>,
+    pub(super) port: Option<Spanned<Ports>>,
+    pub(super) engine: Option<Spanned<EngineKind>>,
+    pub(super) mounts: BTreeMap<Spanned<String>, MountMode>,
+}
+
+/// A node, with its name in the project and its service.
+type ServiceNode<'a> = (String, &'a DeclaredService);
+
+/// Checks the keys. If there is a Compose file, it takes the `[[role]]` tables, and returns a stand-in for the command
+/// of the nodes, the roles, and the settings.
 pub(super) fn check(
     file: Option<Spanned<String>>,
-    (chosen, port, engine, mounts): Keys,
+    keys: ComposeKeys,
+    (tables, own_faults): (&mut Vec<Spanned<NodeTable>>, &[String]),
     network: Option<&Spanned<NetworkMode>>,
     directory: &Path,
-) -> Result<Option<(NodeCommand, Compose)>, Mistake> {
+) -> Result<Option<((NodeCommand, Roles), Compose)>, Mistake> {
     let Some(file) = file else {
-        let stray = chosen
+        let stray = keys
+            .services
             .map(|it| it.span())
-            .or(port.map(|it| it.span()))
-            .or(engine.map(|it| it.span()))
-            .or(mounts.keys().next().map(Spanned::span));
-        let message = "this key describes a Compose file; add `compose = \"compose.yaml\"`, or remove it";
-        return stray.map_or(Ok(None), |span| Err((span, message.to_owned())));
+            .or(keys.port.map(|it| it.span()))
+            .or(keys.engine.map(|it| it.span()))
+            .or(keys.mounts.keys().next().map(Spanned::span));
+        return stray.map_or(Ok(None), |span| Err((span, NEEDS_COMPOSE.to_owned())));
     };
     if let Some(network) = network.filter(|network| *network.get_ref() == NetworkMode::Proxy) {
         return Err((
@@ -128,38 +161,24 @@ pub(super) fn check(
         false => Ok(all),
     });
     let all = all.map_err(|error| (file.span(), error.to_string()))?;
-    let span = chosen.as_ref().map_or(file.span(), Spanned::span);
-    let names: Vec<_> = match chosen {
-        Some(chosen) => chosen
-            .into_inner()
-            .into_iter()
-            .map(|name| (name.span(), name.into_inner()))
-            .collect(),
-        // Services that other files add are usually tools, unless the main file has none of its own.
-        None => all
-            .iter()
-            .filter(|service| service.profile.is_none() && service.is_in_main_file == all[0].is_in_main_file)
-            .map(|service| (file.span(), service.name.clone()))
-            .collect(),
-    };
-    let mut nodes: Vec<(String, &DeclaredService)> = Vec::new();
-    for (span, name) in names {
-        let known = all.iter().map(|service| service.name.as_str());
-        let named = nodes_named(&name, &all).ok_or_else(|| (span.clone(), unknown("service", &name, known)))?;
-        if named.iter().any(|node| nodes.contains(node)) {
-            return Err((span, "this service is listed twice; remove one".to_owned()));
+    let groups = match (keys.services, tables.is_empty()) {
+        (Some(names), true) => vec![(Role::default(), names)],
+        (None, true) => vec![(Role::default(), default_services(&all, file.span()))],
+        (None, false) => node::compose_roles(std::mem::take(tables), own_faults)?,
+        (Some(names), false) => {
+            let message = "with [[role]], each role lists its own `services`; remove this key";
+            return Err((names.span(), message.to_owned()));
         }
-        nodes.extend(named);
+    };
+    let (mut nodes, mut roles) = (Vec::new(), Vec::new());
+    for (role, names) in groups {
+        let count = add_nodes(&mut nodes, names, &all)?;
+        roles.push(Role { count, ..role });
     }
-    if !(1..=NODES_MAX).contains(&nodes.len()) {
-        return Err((
-            span,
-            format!("expected 1 to {NODES_MAX} nodes; list them in `services`"),
-        ));
-    }
-    let span = port.as_ref().map_or(file.span(), Spanned::span);
-    let port = port.map(Spanned::into_inner).or(nodes[0].1.port);
-    let missing = "expected the port at which the nodes serve clients; add a line such as `port = 6379`";
+    let main = roles.iter().position(|role| role.serves_clients);
+    let main = main.ok_or((file.span(), node::NO_CLIENTS.to_owned()))?;
+    let roles = Roles::new(roles, main);
+    let ports = ports(keys.port, &nodes, &roles, file.span())?;
     let compose = Compose {
         file: path,
         services: nodes.iter().map(|(name, _)| name.clone()).collect(),
@@ -167,12 +186,11 @@ pub(super) fn check(
             .iter()
             .filter_map(|(_, service)| service.profile.clone())
             .collect(),
-        // The placeholders for peers use the next two ports.
-        port: port
-            .filter(|port| (1..=u16::MAX - 2).contains(port))
-            .ok_or((span, missing.to_owned()))?,
-        engine: engine.map(Spanned::into_inner),
-        mounts: mounts
+        port: ports[0],
+        ports,
+        engine: keys.engine.map(Spanned::into_inner),
+        mounts: keys
+            .mounts
             .into_iter()
             .map(|(target, mode)| (target.into_inner(), mode))
             .collect(),
@@ -184,5 +202,157 @@ pub(super) fn check(
         count: u16::try_from(nodes.len()).ok(),
         damage: Vec::new(),
     };
-    Ok(Some((node, compose)))
+    Ok(Some(((node, roles), compose)))
+}
+
+/// Returns the services that are nodes if the system file lists none. Services that other files add are usually tools,
+/// unless the main file has none of its own.
+fn default_services(all: &[DeclaredService], span: Range<usize>) -> ServiceNames {
+    let services = all
+        .iter()
+        .filter(|service| service.profile.is_none() && service.is_in_main_file == all[0].is_in_main_file);
+    let names = services.map(|service| Spanned::new(span.clone(), service.name.clone()));
+    Spanned::new(span.clone(), names.collect())
+}
+
+/// Appends the nodes of one role, and returns their number.
+fn add_nodes<'a>(
+    nodes: &mut Vec<ServiceNode<'a>>,
+    names: ServiceNames,
+    all: &'a [DeclaredService],
+) -> Result<u16, Mistake> {
+    let (span, first) = (names.span(), nodes.len());
+    for name in names.into_inner() {
+        let known = all.iter().map(|service| service.name.as_str());
+        let named = nodes_named(name.get_ref(), all);
+        let named = named.ok_or_else(|| (name.span(), unknown("service", name.get_ref(), known)))?;
+        if named.iter().any(|node| nodes.contains(node)) {
+            return Err((name.span(), "this service is listed twice; remove one".to_owned()));
+        }
+        nodes.extend(named);
+    }
+    if nodes.len() == first || nodes.len() > NODES_MAX {
+        return Err((
+            span,
+            format!("expected 1 to {NODES_MAX} nodes; list them in `services`"),
+        ));
+    }
+    // `{name}` is also a host name, so a service that is named like a node must be that node.
+    for index in first..nodes.len() {
+        let name = format!("n{}", index + 1);
+        if let Some(found) = nodes[first..].iter().position(|(other, _)| *other == name) {
+            nodes.swap(index, first + found);
+        }
+    }
+    Ok((nodes.len() - first) as u16)
+}
+
+/// Returns the client port of each node.
+fn ports(
+    key: Option<Spanned<Ports>>,
+    nodes: &[ServiceNode<'_>],
+    roles: &Roles,
+    fallback: Range<usize>,
+) -> Result<Vec<u16>, Mistake> {
+    let span = key.as_ref().map_or(fallback, Spanned::span);
+    let (same, table) = match key.map(Spanned::into_inner) {
+        Some(Ports::Same(port)) => (Some(port), BTreeMap::new()),
+        Some(Ports::ByService(table)) => (None, table),
+        None => (None, BTreeMap::new()),
+    };
+    let names = || {
+        nodes
+            .iter()
+            .flat_map(|(name, service)| [name.as_str(), service.name.as_str()])
+    };
+    if let Some(stray) = table.keys().find(|key| !names().any(|name| name == *key)) {
+        return Err((span, unknown("node", stray, names())));
+    }
+    let mut ports = Vec::new();
+    for (role, numbers) in roles.iter() {
+        let members = &nodes[usize::from(*numbers.start()) - 1..usize::from(*numbers.end())];
+        let usual = members[0].1.port.as_ref();
+        for (name, service) in members {
+            let given = table.get(name).or(table.get(&service.name));
+            let given = given.or(same.as_ref().filter(|_| role.serves_clients));
+            let port = given.or(usual);
+            // The placeholders for peers use the next two ports.
+            let Some(port) = port.filter(|port| (1..=u16::MAX - 2).contains(*port)) else {
+                let example = match role.serves_clients {
+                    true => "port = 6379".to_owned(),
+                    false => format!("port = {{ {name:?} = 6379, ... }}"),
+                };
+                let message =
+                    format!("expected the port at which {name} serves clients; add a line such as `{example}`");
+                return Err((span, message));
+            };
+            ports.push(*port);
+        }
+    }
+    Ok(ports)
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::NodeId;
+
+    use super::super::SystemFile;
+
+    const PROJECT: &str = "services:
+      control: {expose: [22]}
+      n2: {expose: [7002]}
+      n1: {expose: [7001, 22]}
+      watcher: {deploy: {replicas: 2}}";
+
+    fn nodes(keys: &str) -> Result<String, String> {
+        let directory = tempfile::tempdir().expect("a directory");
+        std::fs::write(directory.path().join("compose.yaml"), PROJECT).expect("written");
+        let path = directory.path().join("store.toml");
+        let parsed = SystemFile::parse_with_details(&path, &path, &format!("compose = 'compose.yaml'\n{keys}"));
+        let (_, details) = parsed.map_err(|error| error.message)?;
+        let compose = details.compose.expect("a project");
+        let nodes = (1..).map(NodeId).zip(compose.services.iter().zip(compose.ports));
+        let nodes = nodes.map(|(node, (name, port))| format!("{}:{name}:{port}", details.roles.name_of(node)));
+        Ok(nodes.collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn each_node_has_its_role_and_its_port() {
+        let roles = "role = [{name = 'db', services = ['n1']}, {name = 'w', services = ['watcher'], clients = false}]";
+        for (keys, expected) in [
+            (
+                "services = ['control', 'n2', 'n1']\nport = {n2 = 2}",
+                "node:n1:7001 node:n2:2 node:control:7001",
+            ),
+            (
+                "services = ['n1', 'watcher']",
+                "node:n1:7001 node:watcher-1:7001 node:watcher-2:7001",
+            ),
+            ("services = ['n1', 'n2']\nport = 5", "node:n1:5 node:n2:5"),
+            (
+                &format!("{roles}\nport = {{watcher = 8, watcher-2 = 9}}"),
+                "db:n1:7001 w:watcher-1:8 w:watcher-2:9",
+            ),
+        ] {
+            assert_eq!(nodes(keys).as_deref(), Ok(expected));
+        }
+        for (keys, expected) in [
+            (&*format!("{roles}\nport = 5"), "the port at which watcher-1 serves"),
+            (&format!("{roles}\nservices = ['n2']"), "each role lists its own"),
+            ("services = ['n1']\nport = {n2 = 5}", "unknown node \"n2\""),
+            ("services = ['n1']\nport = 70000", "expected a port from 1"),
+            ("role = [{name = 'db'}]", "has no `services`"),
+            (
+                "role = [{name = 'db', services = ['n1'], command = 'x'}]",
+                "the Compose file starts",
+            ),
+            (
+                "role = [{name = 'db', services = ['n1'], clients = false}]",
+                "no node serves",
+            ),
+        ] {
+            let error = nodes(keys).expect_err(keys);
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }

@@ -6,7 +6,7 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// Maximum size of a Compose file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -30,7 +30,7 @@ const OVERRIDE_FILES: [&str; 4] = [
 
 /// A Compose file that cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ComposeFileError {
+pub(crate) enum ComposeFileError {
     #[error("cannot read {}: {}", .0.display(), .1)]
     Unreadable(PathBuf, io::Error),
     #[error("{} is larger than 1 MiB", .0.display())]
@@ -45,17 +45,19 @@ pub(super) enum ComposeFileError {
 
 /// A service, with the settings of all files that mention it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct DeclaredService {
-    pub(super) name: String,
+pub(crate) struct DeclaredService {
+    pub(crate) name: String,
     pub(super) image: Option<String>,
     /// The first port inside the container that `expose` or `ports` names.
     pub(super) port: Option<u16>,
     /// A profile that enables the service, if it needs one.
-    pub(super) profile: Option<String>,
+    pub(crate) profile: Option<String>,
     /// The value of `deploy.replicas` or `scale`, which may be a variable.
     pub(super) replicas: Option<Value>,
     /// True if the project's first file declares it.
     pub(super) is_in_main_file: bool,
+    /// Each setting as the last file that has it writes it.
+    pub(crate) settings: Map<String, Value>,
 }
 
 /// Returns the files that `docker compose up` would merge: this one, and its override file if it has one.
@@ -67,7 +69,7 @@ pub(crate) fn project_files(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the services of a project, with those of its override file and its includes, in the order of the files.
-pub(super) fn project_services(path: &Path) -> Result<Vec<DeclaredService>, ComposeFileError> {
+pub(crate) fn project_services(path: &Path) -> Result<Vec<DeclaredService>, ComposeFileError> {
     let (mut files, mut services) = (project_files(path), Vec::new());
     for index in 0..=FILES_MAX {
         let Some(file) = files.get(index).cloned() else {
@@ -127,6 +129,9 @@ fn merge(services: &mut Vec<DeclaredService>, document: &Value, is_in_main_file:
             .cloned()
             .or(service.replicas.take());
         service.port = service.port.or(ports.into_iter().find_map(container_port));
+        service
+            .settings
+            .extend(settings.as_object().cloned().unwrap_or_default());
         service.profile = service.profile.take().or(text(&settings["profiles"][0]));
     }
 }

@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use super::Spanned;
 use super::client::{ClientTable, workload_of};
 use super::command::{Words, command, probe, steps};
-use super::compose;
+use super::compose::{self, ComposeKeys, Ports};
 use super::error::Mistake;
 use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, endpoints_of};
@@ -49,7 +49,8 @@ pub struct Document {
     endpoints: Option<Spanned<Vec<Spanned<String>>>>,
     /// The nodes that Tribunal starts.
     node: Option<Spanned<NodeTable>>,
-    /// Several kinds of node, in place of `[node]`. Each role starts once the roles before it are ready.
+    /// Several kinds of node, in place of `[node]`. Each role starts once the roles before it are ready, unless
+    /// Compose starts them.
     #[serde(default)]
     role: Vec<Spanned<NodeTable>>,
     /// Commands, joined by `&&`, that run once after all nodes are ready, with the placeholders of the first node that
@@ -60,9 +61,9 @@ pub struct Document {
     compose: Option<Spanned<String>>,
     /// The services of the Compose file that are the nodes n1, n2 and so on. Default: all of them.
     services: Option<Spanned<Vec<Spanned<String>>>>,
-    /// The port inside the containers at which the nodes serve clients. Default: the first port that the first node
-    /// exposes or publishes.
-    port: Option<Spanned<u16>>,
+    /// The port inside the containers at which the nodes serve clients, or a table with the port of each service.
+    /// Default: the first port that the first node of each role exposes or publishes.
+    port: Option<Spanned<Ports>>,
     /// The engine that runs the Compose file. Default: the first one that responds.
     engine: Option<Spanned<EngineKind>>,
     /// What a run does with each bind mount, by its path inside the containers: "copy", "empty" or "share". Default:
@@ -82,7 +83,7 @@ pub struct Document {
     /// A command that exits 0 once a node is ready, or `@client`. Default: a node is ready when its client port is open.
     ready: Option<Spanned<Words>>,
     /// A command that prints the name or address of the leader as one node sees it, or `true` if that node is the
-    /// leader; or `@client`.
+    /// leader; or `@client`, which with `api = "etcd"` requests the node's status.
     leader: Option<Spanned<Words>>,
     /// A command that prints the data of one node, one element or key per line, or `@client`. The outputs
     /// are compared at the end.
@@ -130,17 +131,23 @@ fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<d
 
 impl Document {
     /// Checks every key, and how the keys fit together.
-    pub(super) fn check(self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
+    pub(super) fn check(mut self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
         let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
         let own_faults: Vec<String> = self.fault.keys().map(|name| name.get_ref().clone()).collect();
-        let keys = (self.services, self.port, self.engine, self.mounts);
-        let (containers, compose) = compose::check(self.compose, keys, self.network.as_ref(), &folder)?.unzip();
+        let keys = ComposeKeys {
+            services: self.services,
+            port: self.port,
+            engine: self.engine,
+            mounts: self.mounts,
+        };
+        let tables = (&mut self.role, &own_faults[..]);
+        let (containers, compose) = compose::check(self.compose, keys, tables, self.network.as_ref(), &folder)?.unzip();
         let started = |(node, roles)| (Nodes::Started(node), roles);
         let (nodes, roles) = match (self.node, self.role.first().map(Spanned::span), self.endpoints) {
-            (None, None, None) if let Some(node) = &containers => started((node.clone(), Roles::default())),
+            (None, None, None) if let Some(nodes) = containers => started(nodes),
             _ if let Some(compose) = &compose => {
-                let message = "`compose` replaces [node], [[role]] and `endpoints`; keep one of them";
+                let message = "`compose` replaces [node] and `endpoints`; keep one of them";
                 return Err((compose.offset..compose.offset + 1, message.to_owned()));
             }
             (Some(node), None, None) => started(node::single(node, &own_faults)?),

@@ -11,6 +11,7 @@ use tribunal_history::FaultKind;
 use super::NodeCommand;
 use super::Spanned;
 use super::command::{Words, command, probe, steps};
+use super::compose::{NEEDS_COMPOSE, ServiceNames};
 use super::error::{Mistake, unknown};
 use super::image::{ENTRY_POINT, RoleImage};
 use super::roles::{Role, Roles};
@@ -19,15 +20,21 @@ use crate::system::template::{self, Template};
 /// Maximum number of nodes in a file.
 const NODES_MAX: u16 = 9;
 
+/// The error for roles that all have `clients = false`.
+pub(super) const NO_CLIENTS: &str = "no node serves clients; remove a `clients = false`";
+
 /// Nodes that Tribunal starts.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("if" = {"required": ["image"]}, "else" = {"required": ["command"]}))]
+#[schemars(extend("if" = {"anyOf": [{"required": ["image"]}, {"required": ["services"]}]}, "else" = {"required": ["command"]}))]
 pub(crate) struct NodeTable {
     /// The name of the role, for `{role.NAME|...}`. Required in `[[role]]`.
     name: Option<Spanned<String>>,
     /// The number of nodes. `--nodes` overrides the total. Default: 3 in `[node]`, 1 in `[[role]]`.
     count: Option<Spanned<u16>>,
+    /// With `compose`: the services that are the nodes of this role. The role then has only the keys `name`, `ready`,
+    /// `faults` and `clients` besides.
+    services: Option<ServiceNames>,
     /// The command that runs a node. `@image` stands for the entry point of `image`. Default: `@image` if there is an
     /// image; otherwise it is required.
     command: Option<Spanned<Words>>,
@@ -61,6 +68,9 @@ pub(crate) struct NodeTable {
     /// Glob patterns for the files in the data directory that faults may corrupt. Default: none.
     #[serde(default)]
     damage: Vec<Spanned<String>>,
+    /// Whether the directory of the system file is read-only for the node and its commands. Their own directories
+    /// stay writable. Default: false.
+    read_only: Option<bool>,
     /// The faults, or groups of faults, that may hit these nodes. Default: all.
     faults: Option<Vec<Spanned<String>>>,
     /// Whether clients connect to these nodes. `leader` and `holds` run only for those that do. Default: true.
@@ -93,8 +103,41 @@ pub(super) fn single(table: Spanned<NodeTable>, own_faults: &[String]) -> Result
 
 /// Checks the `[[role]]` tables. Returns the main role's command with the total number of nodes, and the roles.
 pub(super) fn roles(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+    check_names(&tables)?;
+    check_all(tables, own_faults)
+}
+
+/// Checks the `[[role]]` tables of a Compose file. Returns each role, without its count, and its services.
+pub(super) fn compose_roles(
+    tables: Vec<Spanned<NodeTable>>,
+    own_faults: &[String],
+) -> Result<Vec<(Role, ServiceNames)>, Mistake> {
+    check_names(&tables)?;
+    let roles = tables.into_iter().map(|table| {
+        let (span, table) = (table.span(), table.into_inner());
+        if table.describes_start() {
+            let message =
+                "the Compose file starts these nodes; keep only `name`, `services`, `ready`, `faults` and `clients`";
+            return Err((span, message.to_owned()));
+        }
+        let services = table
+            .services
+            .ok_or((span, "this role has no `services`; list them".to_owned()))?;
+        let role = Role {
+            name: table.name.map(Spanned::into_inner).unwrap_or_default(),
+            ready: table.ready.map(probe).transpose()?,
+            faults: table.faults.map(|names| fault_names(names, own_faults)).transpose()?,
+            serves_clients: table.clients.unwrap_or(true),
+            ..Role::default()
+        };
+        Ok((role, services))
+    });
+    roles.collect()
+}
+
+fn check_names(tables: &[Spanned<NodeTable>]) -> Result<(), Mistake> {
     let mut names = Vec::new();
-    for table in &tables {
+    for table in tables {
         let Some(name) = &table.get_ref().name else {
             return Err((
                 table.span(),
@@ -107,7 +150,7 @@ pub(super) fn roles(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> R
         }
         names.push(name.get_ref());
     }
-    check_all(tables, own_faults)
+    Ok(())
 }
 
 fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
@@ -129,7 +172,7 @@ fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(
     let damage = nodes.flat_map(|node| node.damage.clone()).collect();
     let main = roles.iter().position(|role| role.serves_clients);
     let Some((main, node)) = main.and_then(|main| Some((main, roles[main].node.take()?))) else {
-        return Err((first, "no node serves clients; remove a `clients = false`".to_owned()));
+        return Err((first, NO_CLIENTS.to_owned()));
     };
     let count = Some(total);
     Ok((NodeCommand { count, damage, ..node }, Roles::new(roles, main)))
@@ -146,7 +189,23 @@ impl NodeTable {
         self.data_path.is_some() || texts.any(|text| text.contains("{data}"))
     }
 
+    /// Returns true if the table has a key about how Tribunal starts its nodes.
+    fn describes_start(&self) -> bool {
+        let commands = [&self.command, &self.first_start, &self.bootstrap, &self.init];
+        commands.iter().any(|command| command.is_some())
+            || self.count.is_some()
+            || self.user.is_some()
+            || self.image.is_some()
+            || self.data_path.is_some()
+            || self.disk.is_some()
+            || self.read_only.is_some()
+            || !(self.env.is_empty() && self.files.is_empty() && self.damage.is_empty())
+    }
+
     fn check(self, span: Range<usize>, own_faults: &[String]) -> Result<Role, Mistake> {
+        if let Some(services) = &self.services {
+            return Err((services.span(), NEEDS_COMPOSE.to_owned()));
+        }
         if let Some(count) = self
             .count
             .as_ref()
@@ -207,6 +266,7 @@ impl NodeTable {
             ready: self.ready.map(probe).transpose()?,
             faults: self.faults.map(|names| fault_names(names, own_faults)).transpose()?,
             serves_clients: self.clients.unwrap_or(true),
+            is_read_only: self.read_only.unwrap_or(false),
         })
     }
 }

@@ -16,7 +16,12 @@ pub(super) fn check(text: &str, file: &SystemFile, details: &Details) -> Result<
             return Err((start..start, unknown("role", name, roles().map(|role| &*role.name))));
         }
     }
-    let probes = [&file.ready, &file.leader, &file.holds]
+    // etcd's API names the leader.
+    let leader = file
+        .leader
+        .clone()
+        .filter(|_| !matches!(file.client, ClientKind::Etcd(_)));
+    let probes = [&file.ready, &leader, &file.holds]
         .into_iter()
         .chain(roles().map(|role| &role.ready));
     let asks_client = probes

@@ -31,6 +31,8 @@ pub(crate) struct Role {
     /// The names of the faults that may hit the nodes; `None` permits all.
     pub faults: Option<Vec<String>>,
     pub serves_clients: bool,
+    /// True if the nodes cannot change the directory of the system file.
+    pub is_read_only: bool,
 }
 
 impl Default for Role {
@@ -49,6 +51,7 @@ impl Default for Role {
             ready: None,
             faults: None,
             serves_clients: true,
+            is_read_only: false,
         }
     }
 }

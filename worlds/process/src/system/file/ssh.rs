@@ -33,6 +33,9 @@ pub(crate) struct SshTable {
     /// The agent program to copy to the hosts, relative to the system file. Default: `tribunal-agent-ARCH` next to the
     /// `tribunal` program, or else that program itself.
     agent: Option<String>,
+    /// The directory on each host under which the agent is copied, if the home directory does not allow programs. Default:
+    /// `.cache/tribunal` in the user's home directory.
+    agent_directory: Option<Spanned<String>>,
 }
 
 /// The SSH hosts of a system, one for each node.
@@ -47,6 +50,8 @@ pub(crate) struct SshHosts {
     pub(crate) directory: Option<PathBuf>,
     pub(crate) keeps_data: bool,
     pub(crate) agent: Option<PathBuf>,
+    /// An absolute path that a shell takes literally.
+    pub(crate) agent_directory: Option<String>,
 }
 
 /// Checks both keys, and makes the number of hosts the default number of nodes.
@@ -93,6 +98,12 @@ pub(super) fn check(
         }
         glob::Pattern::new(pattern.get_ref()).map_err(|error| (pattern.span(), format!("invalid pattern: {error}")))?;
     }
+    let is_plain =
+        |path: &str| path.starts_with('/') && path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    if let Some(wrong) = table.agent_directory.as_ref().filter(|path| !is_plain(path.get_ref())) {
+        let expected = "expected an absolute path of letters, digits, `.`, `_` and `-`, such as \"/srv/ops\"";
+        return Err((wrong.span(), expected.to_owned()));
+    }
     Ok(Some(SshHosts {
         destinations: hosts.into_inner().into_iter().map(Spanned::into_inner).collect(),
         folder: folder.to_owned(),
@@ -108,6 +119,7 @@ pub(super) fn check(
             .transpose()?,
         keeps_data: table.keep_data,
         agent: table.agent.map(|path| folder.join(path)),
+        agent_directory: table.agent_directory.map(Spanned::into_inner),
     }))
 }
 

@@ -1,0 +1,209 @@
+//! Chooses the client for the nodes of a Compose project, and the setup that the project does not perform itself.
+
+use anyhow::Context as _;
+use toml::{Table, Value};
+use tribunal_world_process::system::shipped::Shipped;
+
+use super::plan::Group;
+use super::service::Service;
+
+const ETCD: &str = r#"leader = "@client"
+
+[client]
+api = "etcd"
+functions.register = ["read", "write", "cas"]
+"#;
+
+const TOY: &str = r#"# Adapt client.py to the protocol of your store. It runs on this machine, and reaches the nodes by address and by name.
+# If your store has etcd's API, replace `command` with `api = "etcd"`.
+[client]
+command = "python3 client.py {client}"
+functions.register = ["read", "write", "cas"]
+"#;
+
+/// Commands and settings with which a project forms its cluster.
+const SETUP_MARKERS: [&str; 7] = [
+    "--cluster create",
+    "cluster meet",
+    "redis-trib",
+    "_cluster_creator=yes",
+    "rs.initiate",
+    "replsetinitiate",
+    "mongodb_replica_set_mode",
+];
+
+/// Settings with which the nodes demand credentials or TLS.
+const ACCESS_SETTINGS: [&str; 9] = [
+    "--auth",
+    "--keyFile",
+    "--pass",
+    "--tls-port",
+    "--cert-file",
+    "authorization",
+    "ETCD_CERT_FILE",
+    "ETCD_ROOT_PASSWORD",
+    "MONGO_INITDB_ROOT_PASSWORD",
+];
+
+/// The part of a system file that describes the client.
+#[derive(Debug)]
+pub(super) struct Client {
+    /// Keys, followed by tables.
+    pub(super) text: String,
+    pub(super) files: Vec<(&'static str, String)>,
+    /// Sentences for the user about the choice.
+    pub(super) notes: Vec<String>,
+}
+
+impl Client {
+    /// Returns the client of `requested`, or else the one that fits the nodes. `all` are the services of the project.
+    pub(super) fn choose(nodes: &Group<'_>, all: &[Service], requested: Option<Shipped>) -> anyhow::Result<Self> {
+        let setting = |key| nodes.services.iter().find_map(|service| service.settings(key).next());
+        let has_image = |suffix| nodes.services[0].image_names.iter().any(|name| name.ends_with(suffix));
+        let name = match nodes.product.map_or("", |product| product.name) {
+            "redis" if setting("cluster-enabled") == Some("yes") || has_image("-cluster") => "redis-cluster",
+            name => name,
+        };
+        let mut client = match requested.or(Shipped::named(name).copied()) {
+            Some(shipped) => Self::adapt(shipped, nodes, all)?,
+            None if name == "etcd" => Self {
+                text: ETCD.to_owned(),
+                files: Vec::new(),
+                notes: vec!["client: the built-in one for etcd's API".to_owned()],
+            },
+            None => Self {
+                text: TOY.to_owned(),
+                files: vec![("client.py", include_str!("../python/client.py").to_owned())],
+                notes: vec!["client: none is known for these nodes; adapt client.py, or use --from".to_owned()],
+            },
+        };
+        let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
+        if let Some(word) = ACCESS_SETTINGS.into_iter().find(is_used) {
+            client.notes.push(format!(
+                "warning: the nodes set `{word}`, but the client has no credentials and no TLS; add them to the client, or \
+                 remove the setting in an override file"
+            ));
+        }
+        let has_jetstream = [
+            "-js",
+            "--js",
+            "--jetstream",
+            "-jetstream",
+            "jetstream",
+            "NATS_ENABLE_JETSTREAM",
+        ];
+        if name == "nats" && !has_jetstream.iter().any(is_used) {
+            client.notes.push(
+                "warning: the client needs JetStream, which these nodes do not enable; add `-js` to their commands"
+                    .to_owned(),
+            );
+        }
+        Ok(client)
+    }
+
+    /// Takes the file of a shipped system, without the keys that start its nodes or that assume their ports.
+    fn adapt(shipped: Shipped, nodes: &Group<'_>, all: &[Service]) -> anyhow::Result<Self> {
+        let mut table: Table = shipped.text().parse()?;
+        table.retain(|key, _| !["node", "role", "network", "path", "build"].contains(&key));
+        if let Some(requires) = table.get_mut("requires").and_then(Value::as_table_mut) {
+            requires.remove("programs");
+        }
+        let mut notes = vec![format!("client: that of the shipped system {}", shipped.name)];
+        let performs_setup = |service: &&Service| {
+            let text = format!("{} {}", service.text, service.health_check).to_ascii_lowercase();
+            let text = text
+                .split_whitespace()
+                .filter(|word| *word != "\\")
+                .collect::<Vec<_>>()
+                .join(" ");
+            SETUP_MARKERS.iter().any(|marker| text.contains(marker))
+        };
+        let setup_service = all.iter().find(performs_setup);
+        notes.extend(setup_service.map(|service| format!("setup: the service {} forms the cluster", service.name)));
+        let family = shipped.name.split('-').next().unwrap_or_default();
+        let (command, setup) = match family {
+            "redis" => {
+                let mut passwords = nodes.services.iter().flat_map(|service| {
+                    ["requirepass", "REDIS_PASSWORD"]
+                        .into_iter()
+                        .flat_map(|key| service.settings(key))
+                });
+                let password = passwords.find(|password| !password.starts_with(['$', '-']));
+                if let (Some(password), Some(options)) =
+                    (password, table.get_mut("options").and_then(Value::as_table_mut))
+                {
+                    options.insert("password".to_owned(), password.into());
+                    notes.push("warning: the system file has a copy of the nodes' password".to_owned());
+                }
+                let (command, setup) = redis_commands(
+                    shipped.name == "redis-cluster",
+                    nodes,
+                    setup_service,
+                    password.is_some(),
+                );
+                (Some(command), setup)
+            }
+            "mongodb" => (
+                Some("python3 client.py {client} {option.w} {all|{client}}...".to_owned()),
+                setup_service.is_none().then(|| "@client".to_owned()),
+            ),
+            _ => (None, table.get("setup").and_then(Value::as_str).map(str::to_owned)),
+        };
+        table.remove("setup");
+        table.extend(setup.map(|setup| ("setup".to_owned(), setup.into())));
+        let client = table.get_mut("client").and_then(Value::as_table_mut);
+        client
+            .context("the shipped system has no client")?
+            .extend(command.map(|command| ("command".to_owned(), command.into())));
+        if setup_service.is_some() {
+            // Such services often sleep before they begin.
+            let timeouts = table.entry("timeouts").or_insert(Table::new().into()).as_table_mut();
+            timeouts
+                .context("`timeouts` is not a table")?
+                .entry("start")
+                .or_insert("2m".into());
+        }
+        remove_unused_options(&mut table);
+        Ok(Self {
+            text: table.to_string(),
+            files: shipped.files().map(|(file, text)| (file, text.to_owned())).collect(),
+            notes,
+        })
+    }
+}
+
+/// Returns the client's command and the setup for Redis.
+fn redis_commands(
+    is_cluster: bool,
+    nodes: &Group<'_>,
+    setup_service: Option<&Service>,
+    has_password: bool,
+) -> (String, Option<String>) {
+    let (argument, flag) = match has_password {
+        true => (" '{option.password}'", " -a '{option.password}'"),
+        false => ("", ""),
+    };
+    // A cluster has at least three primaries.
+    let given = setup_service.and_then(|service| service.settings("cluster-replicas").next());
+    let has_replicas = nodes.size() >= if is_cluster { 6 } else { 2 } && given != Some("0");
+    let create = (is_cluster && setup_service.is_none()).then(|| {
+        let replicas = u8::from(has_replicas);
+        format!("redis-cli{flag} --cluster create {{all|{{client}}}}... --cluster-replicas {replicas} --cluster-yes")
+    });
+    // The client's setup waits until a replica has a write.
+    let steps: Vec<String> = create
+        .into_iter()
+        .chain(has_replicas.then(|| "@client".to_owned()))
+        .collect();
+    let command = format!("python3 client.py {{client}} {{option.wait}}{argument}");
+    (command, (!steps.is_empty()).then(|| steps.join(" && ")))
+}
+
+/// Removes the options that only the commands of the nodes used.
+fn remove_unused_options(table: &mut Table) {
+    let text = table.to_string();
+    if let Some(options) = table.get_mut("options").and_then(Value::as_table_mut) {
+        options.retain(|name, _| text.contains(&format!("{{option.{name}}}")));
+    }
+    table.retain(|_, value| !value.as_table().is_some_and(Table::is_empty));
+}

@@ -1,0 +1,220 @@
+//! Chooses the nodes of a Compose project, with their roles and ports.
+
+use itertools::Itertools as _;
+
+use super::products::{PORT_SETTINGS, Product, is_helper};
+use super::service::Service;
+
+/// Maximum number of nodes in a system file.
+const NODES_MAX: usize = 9;
+
+/// The user's own choices.
+#[derive(Debug, Default)]
+pub(super) struct Choices<'a> {
+    pub(super) services: &'a [String],
+    pub(super) port: Option<u16>,
+}
+
+/// A choice that `init` cannot make.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PlanError {
+    #[error("no two services run the same server, so the nodes are unclear; name them with --services, from: {0}")]
+    NoCluster(String),
+    #[error("the file has several clusters; choose one with {0}")]
+    SeveralClusters(String),
+    #[error("{0} are more than {NODES_MAX} nodes; choose some of them with --services")]
+    TooManyNodes(String),
+    #[error("--services: the file has no active service {0:?}; choose from: {1}")]
+    UnknownService(String, String),
+    #[error("cannot tell at which port {0:?} serves clients; name it with --port")]
+    NoPort(String),
+}
+
+/// Services that run the same server.
+#[derive(Debug)]
+pub(super) struct Group<'a> {
+    pub(super) product: Option<&'static Product>,
+    pub(super) services: Vec<&'a Service>,
+}
+
+/// A group whose services are nodes.
+#[derive(Debug)]
+pub(super) struct Role<'a> {
+    pub(super) group: Group<'a>,
+    /// The client port of each service, and where it was found.
+    pub(super) ports: Vec<(u16, String)>,
+}
+
+impl Group<'_> {
+    pub(super) fn size(&self) -> usize {
+        self.services.iter().map(|service| service.replicas).sum()
+    }
+
+    pub(super) fn names(&self, separator: &str) -> String {
+        self.services.iter().map(|service| &service.name).join(separator)
+    }
+
+    fn is_coordinator(&self) -> bool {
+        self.product.is_some_and(|product| product.is_coordinator)
+    }
+
+    /// Returns true if the settings of one of its services name one of `other`.
+    fn uses(&self, other: &Self) -> bool {
+        let names = other.services.iter().map(|service| service.name.as_str()).collect_vec();
+        self.services.iter().any(|service| service.mentions(&names))
+    }
+}
+
+/// Returns the roles. The first one serves the clients, and the others coordinate it. `exposed` returns the ports of an
+/// image.
+pub(super) fn roles<'a>(
+    all: &'a [Service],
+    choices: &Choices<'_>,
+    exposed: &dyn Fn(&str) -> Vec<u16>,
+) -> Result<Vec<Role<'a>>, PlanError> {
+    let mut groups = groups(all);
+    let main = match choices.services {
+        [] if all.len() == 1 => Group {
+            product: Product::of(&all[0]),
+            services: vec![&all[0]],
+        },
+        [] => groups.remove(main_group(&groups, all)?),
+        names => chosen_group(names, all)?,
+    };
+    let mut count = main.size();
+    if count > NODES_MAX {
+        return Err(PlanError::TooManyNodes(main.names(", ")));
+    }
+    let is_separate = |group: &Group<'_>| !group.services.iter().any(|it| choices.services.contains(&it.name));
+    groups.retain(|group| group.is_coordinator() && is_separate(group) && group.product != main.product);
+    let mut roles = vec![with_ports(main, choices.port, exposed)?];
+    for group in groups
+        .into_iter()
+        .unique_by(|group| group.product.map(|product| product.name))
+    {
+        if count + group.size() <= NODES_MAX {
+            count += group.size();
+            roles.push(with_ports(group, None, exposed)?);
+        }
+    }
+    Ok(roles)
+}
+
+/// Groups the servers by product, or else by image.
+fn groups(all: &[Service]) -> Vec<Group<'_>> {
+    let mut groups: Vec<(_, Group<'_>)> = Vec::new();
+    for service in all.iter().filter(|service| service.replicas > 0) {
+        let product = Product::of(service);
+        if is_helper(service, product) {
+            continue;
+        }
+        // Each replica set of a sharded MongoDB is a cluster of its own.
+        let key = match product {
+            Some(product) => (product.name, service.settings("replSet").next()),
+            None => (service.origin.as_str(), None),
+        };
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, group)) => group.services.push(service),
+            None => groups.push((
+                key,
+                Group {
+                    product,
+                    services: vec![service],
+                },
+            )),
+        }
+    }
+    groups.into_iter().map(|(_, group)| group).collect()
+}
+
+/// Returns the index of the cluster that the project is about.
+fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError> {
+    let clusters = groups
+        .iter()
+        .enumerate()
+        .filter(|(_, group)| group.size() > 1)
+        .collect_vec();
+    let with = |is_wanted: &dyn Fn(&Group<'_>) -> bool| {
+        clusters
+            .iter()
+            .copied()
+            .filter(|(_, group)| is_wanted(group))
+            .collect_vec()
+    };
+    let stores = with(&|group| group.product.is_some() && !group.is_coordinator());
+    let unknown = with(&|group| group.product.is_none());
+    // An unknown cluster that uses a coordinator may be a store, or merely an application.
+    let is_used = |group: &Group<'_>| unknown.iter().any(|(_, other)| other.uses(group));
+    let coordinators = with(&|group| group.is_coordinator());
+    let candidates = match (stores.is_empty(), coordinators.is_empty()) {
+        (false, _) => stores,
+        (true, false) if !coordinators.iter().any(|(_, group)| is_used(group)) => coordinators,
+        (true, _) => clusters.clone(),
+    };
+    match candidates[..] {
+        [(index, _)] => Ok(index),
+        [] => Err(PlanError::NoCluster(all_names(all))),
+        _ => {
+            let mut flags = candidates
+                .iter()
+                .map(|(_, group)| format!("--services {}", group.names(",")));
+            Err(PlanError::SeveralClusters(flags.join(" or ")))
+        }
+    }
+}
+
+fn chosen_group<'a>(names: &[String], all: &'a [Service]) -> Result<Group<'a>, PlanError> {
+    let services = names.iter().unique().map(|name| {
+        let service = all.iter().find(|service| service.name == *name && service.replicas > 0);
+        service.ok_or_else(|| PlanError::UnknownService(name.clone(), all_names(all)))
+    });
+    let services: Vec<&Service> = services.try_collect()?;
+    let product = services.iter().map(|service| Product::of(service)).all_equal_value();
+    Ok(Group {
+        product: product.ok().flatten(),
+        services,
+    })
+}
+
+fn all_names(all: &[Service]) -> String {
+    all.iter().map(|service| &service.name).join(", ")
+}
+
+fn with_ports<'a>(
+    group: Group<'a>,
+    given: Option<u16>,
+    exposed: &dyn Fn(&str) -> Vec<u16>,
+) -> Result<Role<'a>, PlanError> {
+    let find = |service: &Service| {
+        let keys = group
+            .product
+            .map_or(&PORT_SETTINGS[..], |product| product.port_settings);
+        let configured = service
+            .configured_port(keys)
+            .map(|(port, key)| (port, format!("the setting `{key}`")));
+        let usual = group
+            .product
+            .map(|it| (it.default_port, format!("the default of {}", it.name)));
+        // Often only one of the nodes publishes its port.
+        let listed = service
+            .ports
+            .first()
+            .or(group.services.iter().find_map(|other| other.ports.first()));
+        let listed = listed.map(|port| (*port, "the first port in `expose` or `ports`".to_owned()));
+        let by_image = || {
+            Some((
+                *exposed(&service.origin).first()?,
+                "the image's lowest EXPOSE".to_owned(),
+            ))
+        };
+        let found = given
+            .map(|port| (port, "--port".to_owned()))
+            .or(configured)
+            .or(usual)
+            .or(listed)
+            .or_else(by_image);
+        found.ok_or_else(|| PlanError::NoPort(service.name.clone()))
+    };
+    let ports = group.services.iter().map(|service| find(service)).try_collect()?;
+    Ok(Role { group, ports })
+}

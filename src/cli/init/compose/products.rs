@@ -1,0 +1,198 @@
+//! The servers that `init` recognizes in a Compose file.
+
+use super::service::Service;
+
+/// A well-known server.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Product {
+    /// Its name, which is also that of its role.
+    pub(super) name: &'static str,
+    /// The names of its images.
+    images: &'static [&'static str],
+    /// The programs that start it.
+    programs: &'static [&'static str],
+    pub(super) default_port: u16,
+    /// The flags, variables and configuration keys that set its client port.
+    pub(super) port_settings: &'static [&'static str],
+    /// True if other systems use it for coordination, so that it is the system under test only if it is alone.
+    pub(super) is_coordinator: bool,
+}
+
+const fn product(
+    name: &'static str,
+    images: &'static [&'static str],
+    programs: &'static [&'static str],
+    default_port: u16,
+    port_settings: &'static [&'static str],
+) -> Product {
+    Product {
+        name,
+        images,
+        programs,
+        default_port,
+        port_settings,
+        is_coordinator: false,
+    }
+}
+
+const fn coordinator(product: Product) -> Product {
+    Product {
+        is_coordinator: true,
+        ..product
+    }
+}
+
+const SENTINEL: Product = coordinator(product(
+    "sentinel",
+    &["redis-sentinel", "valkey-sentinel"],
+    &["redis-sentinel", "valkey-sentinel", "redis-server", "valkey-server"],
+    26379,
+    &["port", "REDIS_SENTINEL_PORT_NUMBER"],
+));
+
+const REDIS: Product = product(
+    "redis",
+    &[
+        "redis",
+        "redis-cluster",
+        "redis-stack",
+        "redis-stack-server",
+        "valkey",
+        "valkey-cluster",
+    ],
+    &["redis-server", "valkey-server"],
+    6379,
+    &["port", "REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER", "REDIS_PORT"],
+);
+
+const PRODUCTS: [Product; 10] = [
+    REDIS,
+    SENTINEL,
+    coordinator(product(
+        "etcd",
+        &["etcd"],
+        &["etcd"],
+        2379,
+        &["listen-client-urls", "ETCD_LISTEN_CLIENT_URLS"],
+    )),
+    coordinator(product(
+        "zookeeper",
+        &["zookeeper", "cp-zookeeper"],
+        &["zkServer.sh", "zookeeper-server-start.sh"],
+        2181,
+        &["clientPort", "ZOOKEEPER_CLIENT_PORT", "ZOO_PORT_NUMBER", "ZOO_PORT"],
+    )),
+    product(
+        "nats",
+        &["nats", "nats-server"],
+        &["nats-server"],
+        4222,
+        &["port", "p", "listen", "NATS_CLIENT_PORT_NUMBER"],
+    ),
+    product(
+        "mongodb",
+        &["mongo", "mongodb", "mongodb-community-server", "percona-server-mongodb"],
+        &["mongod"],
+        27017,
+        &["port", "MONGODB_PORT_NUMBER"],
+    ),
+    product(
+        "patroni",
+        &["patroni", "spilo"],
+        &["patroni"],
+        5432,
+        &["PATRONI_POSTGRESQL_LISTEN"],
+    ),
+    product(
+        "postgres",
+        &["postgres", "postgresql", "postgresql-repmgr"],
+        &["postgres"],
+        5432,
+        &["port", "PGPORT", "POSTGRESQL_PORT_NUMBER"],
+    ),
+    product(
+        "mariadb",
+        &["mariadb", "mariadb-galera", "mysql"],
+        &["mariadbd", "mysqld"],
+        3306,
+        &["port"],
+    ),
+    product(
+        "kafka",
+        &["kafka", "cp-kafka", "cp-server"],
+        &["kafka-server-start.sh"],
+        9092,
+        &["KAFKA_ADVERTISED_LISTENERS", "KAFKA_CFG_ADVERTISED_LISTENERS"],
+    ),
+];
+
+/// The settings with which other servers usually get their client port.
+pub(super) const PORT_SETTINGS: [&str; 5] = ["client-port", "listen-client-urls", "port", "listen", "listen-addr"];
+
+/// The clients that come in the images of the servers.
+const TOOLS: [&str; 8] = [
+    "redis-cli",
+    "valkey-cli",
+    "etcdctl",
+    "mongo",
+    "mongosh",
+    "psql",
+    "zkCli.sh",
+    "kafka-topics",
+];
+
+/// Words in the name of a service that prepares or uses the cluster.
+const HELPER_WORDS: [&str; 9] = [
+    "init",
+    "initializer",
+    "setup",
+    "creator",
+    "create",
+    "configure",
+    "client",
+    "cli",
+    "test",
+];
+
+impl Product {
+    /// Returns the product whose program or image a service has.
+    pub(super) fn of(service: &Service) -> Option<&'static Self> {
+        let program = service.program().unwrap_or_default();
+        let by_program = PRODUCTS.iter().find(|product| product.programs.contains(&program));
+        let by_image = |name: &String| PRODUCTS.iter().find(|product| product.images.contains(&name.as_str()));
+        let product = by_program.or_else(|| service.image_names.iter().find_map(by_image))?;
+        let is_sentinel = service.mentions(&["--sentinel"])
+            || service
+                .command
+                .iter()
+                .any(|word| word.contains("redis-sentinel ") || word.contains("valkey-sentinel "))
+            || service.settings("sentinel").any(|value| value == "monitor");
+        Some(if *product == REDIS && is_sentinel {
+            &SENTINEL
+        } else {
+            product
+        })
+    }
+}
+
+/// Returns true if a service only prepares or uses the cluster, although it may have the image of the nodes.
+pub(super) fn is_helper(service: &Service, product: Option<&Product>) -> bool {
+    let has_helper_name = service
+        .name
+        .split(['-', '_', '.'])
+        .any(|word| HELPER_WORDS.contains(&word));
+    let is_script = |program: &str| program.ends_with("sh");
+    let starts = |product: &Product| {
+        let mut programs = service.command.iter().filter_map(|word| word.rsplit('/').next());
+        programs.any(|program| product.programs.contains(&program))
+    };
+    match (product, service.program()) {
+        (Some(_), Some(program)) if TOOLS.contains(&program) => true,
+        (Some(product), Some(program)) if !is_script(program) => !starts(product),
+        (Some(product), Some(_)) if service.mentions(product.programs) => false,
+        (Some(_), Some(_)) if service.mentions(&TOOLS) => true,
+        // A script that is inside the image could be anything.
+        (Some(_), Some(_)) if service.ports.is_empty() && service.dependency_count > 1 => true,
+        _ => has_helper_name && service.ports.is_empty(),
+    }
+}

@@ -1,0 +1,190 @@
+//! Small projects with the shapes that public Compose files have.
+
+use rand::{RngExt as _, SeedableRng as _};
+use tribunal_world_process::SystemFile;
+
+use super::*;
+
+/// Returns `ROLE SERVICE:PORT…` for each role, and the system file, which must be valid.
+fn init(services: &str, files: &[(&str, &str)], choices: &Choices<'_>) -> Result<(String, String), String> {
+    let directory = tempfile::tempdir().expect("a directory");
+    let project = format!("services:{services}");
+    for (name, text) in files.iter().chain(&[("compose.yaml", project.as_str())]) {
+        fs::write(directory.path().join(name), text).expect("written");
+    }
+    let project: serde_json::Value = serde_saphyr::from_str(&project).map_err(|error| error.to_string())?;
+    let all = project["services"].as_object().into_iter().flatten();
+    let all = all
+        .map(|(name, settings)| Service::read(name, settings, directory.path()))
+        .collect_vec();
+    let exposed = |image: &str| Vec::from_iter((image == "exposing").then_some(8000));
+    let roles = plan::roles(&all, choices, &exposed).map_err(|error| error.to_string())?;
+    let client = Client::choose(&roles[0].group, &all, None).expect("a client");
+    let (path, text) = (
+        directory.path().join("store.toml"),
+        system_file("compose.yaml", &roles, &client),
+    );
+    SystemFile::parse(&path, &path, &text).map_err(|error| format!("{error}\n{text}"))?;
+    let mut roles = roles.iter().map(|Role { group, ports }| {
+        let mut nodes = group
+            .services
+            .iter()
+            .zip(ports)
+            .map(|(it, (port, _))| format!("{}:{port}", it.name));
+        format!(
+            "{} {}",
+            group.product.map_or("?", |product| product.name),
+            nodes.join(" ")
+        )
+    });
+    Ok((roles.join("; "), text + &client.notes.join("\n")))
+}
+
+const SENTINELS: &str = r#"
+  ui: {image: redis-commander, ports: ["8081:8081"]}
+  primary: {image: "redis:7", command: "redis-server --requirepass 's3' --port 6380"}
+  replica: {image: "redis:7", command: [--replicaof, primary, "6380"]}
+  watcher: {build: ., deploy: {replicas: 3}}"#;
+
+const SENTINEL_FILES: [(&str, &str); 2] = [
+    ("Dockerfile", "FROM redis:7\nCOPY s.conf /etc/\n"),
+    ("s.conf", "# port 1\nport 5000\nsentinel monitor m primary 6380 2"),
+];
+
+#[test]
+fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
+    let files = [
+        ("nats.conf", "cluster {\n  port: 6222\n}\nlisten: 0.0.0.0:4333\n"),
+        SENTINEL_FILES[0],
+        SENTINEL_FILES[1],
+    ];
+    for (services, expected, in_file) in [
+        (
+            SENTINELS,
+            "redis primary:6380 replica:6379; sentinel watcher:5000",
+            "password = \"s3\"",
+        ),
+        (
+            "
+  a: {image: quay.io/coreos/etcd:v3.5, ports: [2380], command: 'etcd --listen-client-urls=http://0.0.0.0:4001'}
+  b: {image: bitnami/etcd, environment: [ETCD_NAME=b]}
+  shell: {image: bitnami/etcd, command: sleep infinity}",
+            "etcd a:4001 b:2379",
+            "api = \"etcd\"",
+        ),
+        (
+            "
+  a: {image: nats, ports: ['8222:8222'], volumes: ['./nats.conf:/n.conf']}
+  b: {image: nats, command: -c /etc/n/nats.conf, volumes: ['.:/etc/n']}",
+            "nats a:4333 b:4333",
+            "needs JetStream",
+        ),
+        (
+            "
+  z: {image: cp-zookeeper, environment: {ZOOKEEPER_CLIENT_PORT: 22181}}
+  k1: {image: cp-kafka, environment: {KAFKA_ADVERTISED_LISTENERS: 'IN://k1:19092,OUT://localhost:9092'}}
+  k2: {image: cp-kafka}",
+            "kafka k1:19092 k2:9092; zookeeper z:22181",
+            "clients = false",
+        ),
+        (
+            "
+  db1: {image: exposing}
+  db2: {image: exposing}
+  db-init: {image: exposing, command: join}",
+            "? db1:8000 db2:8000",
+            "adapt client.py",
+        ),
+    ] {
+        let (nodes, text) = init(services, &files, &Choices::default()).expect(expected);
+        assert_eq!(nodes, expected);
+        assert!(text.contains(in_file) && !text.contains("options.sync"), "{text}");
+    }
+}
+
+#[test]
+fn a_setup_is_added_only_if_the_project_has_none() {
+    let redis = "\n  r: {image: redis, command: --cluster-enabled yes, deploy: {replicas: 6}}";
+    let mongo = "\n  m: {image: mongo, command: mongod --replSet rs --port 30001, deploy: {replicas: 3}}";
+    for (nodes, helper, step) in [
+        (
+            redis,
+            "\n  join: {image: redis, command: [sh, /join.sh], volumes: ['./join.sh:/join.sh']}",
+            "--cluster create",
+        ),
+        (
+            mongo,
+            "\n  join: {image: mongo, command: mongosh --eval rs.initiate()}",
+            "setup = ",
+        ),
+    ] {
+        let files = [("join.sh", "redis-cli --cluster \\\n create $NODES")];
+        let (alone, text) = init(nodes, &files, &Choices::default()).expect("valid");
+        assert!(text.contains(step), "{text}");
+        let (with_helper, text) = init(&format!("{nodes}{helper}"), &files, &Choices::default()).expect("valid");
+        assert!(
+            !text.contains(step) && text.contains("join forms the cluster"),
+            "{text}"
+        );
+        assert_eq!(alone, with_helper);
+    }
+}
+
+#[test]
+fn an_unclear_project_needs_a_flag() {
+    for (services, flag, chosen, port, expected) in [
+        (
+            "\n  a: {image: x, expose: [1]}\n  b: {image: y}",
+            "--services, from: a, b",
+            "a,b",
+            None,
+            "? a:1 b:1",
+        ),
+        (
+            "\n  a: {image: x}\n  b: {image: x}",
+            "name it with --port",
+            "",
+            Some(5),
+            "? a:5 b:5",
+        ),
+        (
+            "\n  e: {image: etcd, scale: 3}\n  s: {image: x, command: --meta e:2379 --port 7, scale: 2}",
+            "--services e or --services s",
+            "s",
+            None,
+            "? s:7; etcd e:2379",
+        ),
+        (
+            "\n  a: {image: etcd, scale: 9}\n  b: {image: etcd}",
+            "more than 9 nodes",
+            "a",
+            None,
+            "etcd a:2379",
+        ),
+    ] {
+        let error = init(services, &[], &Choices::default()).expect_err(flag);
+        assert!(error.contains(flag), "{error}");
+        let chosen = chosen.split_terminator(',').map(str::to_owned).collect_vec();
+        let (nodes, _) = init(
+            services,
+            &[],
+            &Choices {
+                services: &chosen,
+                port,
+            },
+        )
+        .expect(expected);
+        assert_eq!(nodes, expected);
+    }
+}
+
+#[test]
+fn a_damaged_project_causes_no_panic() {
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    for _ in 0..100 {
+        let mut bytes = SENTINELS.as_bytes().to_vec();
+        bytes[rng.random_range(0..SENTINELS.len())] = b"{}[]:/=-' \n0"[rng.random_range(0..12)];
+        // Either result is fine.
+        let _ = init(&String::from_utf8_lossy(&bytes), &SENTINEL_FILES, &Choices::default());
+    }
+}
