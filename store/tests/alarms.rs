@@ -190,8 +190,6 @@ fn the_quota_alarm_enters_the_log_only_when_every_member_can_apply_it() {
         group.set_old(2, false);
         group.restart(2).await;
         TokioRuntime::sleep(SHORT).await;
-        let rejected = group.put(&group.nodes[0], LONG, "small", "").await;
-        assert_eq!(rejected, Err(ApiError::no_space()));
         restart_all(&mut group, false).await;
         assert_full(&group, true).await;
     });

@@ -1,18 +1,103 @@
 //! `etcdserverpb.KV`.
 
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
 use futures_util::TryStreamExt as _;
-use tonic::codegen::BoxStream;
-use tonic::{Request, Response};
-use tribunal_proto::etcdserverpb::kv_server::Kv;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use tonic::body::Body;
+use tonic::codegen::{BoxStream, Service, http};
+use tonic::server::NamedService;
+use tonic::{Request, Response, Status};
+use tribunal_proto::etcdserverpb::kv_server::{Kv, KvServer, SERVICE_NAME};
 use tribunal_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
 
 use super::adapter::{Adapter, Reply};
-use super::large::mark_if_large;
-use super::status;
+use super::gate::RequestGate;
+use super::{status, unary};
+use crate::kv::ResponseSize;
 use crate::service::{Consensus, KvService, range_stream};
+
+/// The gRPC service. It handles the frequent methods with [`unary`], and leaves the others to tonic.
+#[derive(Clone)]
+pub(super) struct KvRouter<C> {
+    adapter: Arc<Adapter<C, KvService<C>>>,
+    bytes_max: usize,
+}
+
+type KvMethod<C, T, R> = for<'a> fn(&'a Adapter<C, KvService<C>>, Request<T>) -> BoxFuture<'a, Reply<R>>;
+type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+impl<C: Consensus> KvRouter<C> {
+    pub fn new(gate: &RequestGate<C>, bytes_max: usize) -> Self {
+        Self {
+            adapter: Arc::new(Adapter::new(gate, KvService::new)),
+            bytes_max,
+        }
+    }
+
+    /// Answers a request with a method. A large response is encoded and freed on another thread.
+    fn answer<T, R>(
+        &self,
+        request: http::Request<Body>,
+        method: KvMethod<C, T, R>,
+        is_large: fn(&R) -> bool,
+    ) -> ResponseFuture
+    where
+        T: Message + Default + 'static,
+        R: Message + 'static,
+    {
+        let Self { adapter, bytes_max } = self.clone();
+        Box::pin(async move {
+            let reply = match unary::read(request, bytes_max).await {
+                Ok(request) => method(&adapter, request).await,
+                Err(status) => Err(status),
+            };
+            let response = match reply.map(Response::into_inner) {
+                Ok(message) if is_large(&message) => adapter.gate.consensus.offload(|| unary::respond(message)).await,
+                Ok(message) => unary::respond(message),
+                Err(status) => Err(status),
+            };
+            Ok(response.unwrap_or_else(Status::into_http))
+        })
+    }
+}
+
+impl<C> NamedService for KvRouter<C> {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
+impl<C: Consensus> Service<http::Request<Body>> for KvRouter<C> {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {
+        match method_name(request.uri()) {
+            Some("Range") => self.answer(request, |kv, request| kv.range(request), ResponseSize::is_large),
+            Some("Put") => self.answer(request, |kv, request| kv.put(request), |_| false),
+            Some("DeleteRange") => self.answer(request, |kv, request| kv.delete_range(request), ResponseSize::is_large),
+            Some("Txn") => self.answer(request, |kv, request| kv.txn(request), ResponseSize::is_large),
+            _ => KvServer::from_arc(Arc::clone(&self.adapter))
+                .max_decoding_message_size(self.bytes_max)
+                .call(request),
+        }
+    }
+}
+
+/// Returns the method that a request names, if it is for this service.
+pub(super) fn method_name(uri: &http::Uri) -> Option<&str> {
+    uri.path().strip_prefix("/etcdserverpb.KV/")
+}
 
 #[tonic::async_trait]
 impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
@@ -27,7 +112,7 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
-        mark_if_large(self.unary(request, KvService::range).await)
+        self.unary(request, KvService::range).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
@@ -35,11 +120,11 @@ impl<C: Consensus> Kv for Adapter<C, KvService<C>> {
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Reply<DeleteRangeResponse> {
-        mark_if_large(self.unary(request, KvService::delete_range).await)
+        self.unary(request, KvService::delete_range).await
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Reply<TxnResponse> {
-        mark_if_large(self.unary(request, KvService::txn).await)
+        self.unary(request, KvService::txn).await
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Reply<CompactionResponse> {

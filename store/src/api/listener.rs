@@ -12,15 +12,25 @@ use axum::http::uri::Authority;
 use axum::http::{Method, Request, Response, StatusCode, Version};
 use axum::routing::future::RouteFuture;
 use axum::{BoxError, Router};
+use futures_util::TryFutureExt as _;
 use futures_util::future::{BoxFuture, Either, ready};
 use tower::Service;
 
-use super::{cors, http};
+use super::{cors, http, kv};
+
+type GrpcFuture = BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>;
+
+/// The gRPC services of a listener.
+pub(super) struct GrpcServices {
+    pub all: Router,
+    /// The service `KV`. Most requests are for it, so they bypass the router.
+    pub kv: Box<dyn Fn(Request<tonic::body::Body>) -> GrpcFuture + Send + Sync>,
+}
 
 /// Serves gRPC, HTTP pages, or both. A request of a kind that is not served gets a 404 page.
 #[derive(Clone)]
 pub(crate) struct ListenerService {
-    pub(super) grpc: Option<Router>,
+    pub(super) grpc: Option<Arc<GrpcServices>>,
     pub(super) pages: Option<Router>,
     /// The hosts that an HTTP request may name; all if `None`.
     pub(super) hosts: Option<Arc<[String]>>,
@@ -97,17 +107,23 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let respond = |response| -> Self::Future { Either::Right(Box::pin(ready(Ok(response)))) };
-        let (router, origins) = if is_grpc(&request) {
-            (&mut self.grpc, None)
-        } else if let Some(rejection) = self.check_host(&request) {
+        if is_grpc(&request) {
+            return match &self.grpc {
+                Some(grpc) if kv::method_name(request.uri()).is_some() => {
+                    let response = (grpc.kv)(request.map(tonic::body::Body::new));
+                    Either::Right(Box::pin(response.map_ok(|response| response.map(Body::new))))
+                }
+                Some(grpc) => Either::Left(grpc.all.clone().call(request)),
+                None => respond(http::no_page()),
+            };
+        }
+        if let Some(rejection) = self.check_host(&request) {
             return respond(rejection);
-        } else {
-            (&mut self.pages, self.cors.as_deref())
-        };
-        let Some(router) = router else {
+        }
+        let Some(router) = &mut self.pages else {
             return respond(http::no_page());
         };
-        let Some(origins) = origins else {
+        let Some(origins) = &self.cors else {
             return Either::Left(router.call(request));
         };
         let headers = cors::response_headers(origins, request.headers());

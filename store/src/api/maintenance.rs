@@ -10,7 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
-use super::large::drop_in_background;
+use super::large::stream_in_background;
 use super::status;
 use crate::service::{ApiError, Consensus, MaintenanceService};
 
@@ -42,7 +42,7 @@ impl<C: Consensus> Maintenance for Adapter<C, MaintenanceService<C>> {
         let (context, request) = self.gate.enter(request).await?;
         let file = self.service.snapshot(context, request).await;
         let file = file.map_err(self.to_status::<SnapshotRequest>(context))?;
-        Ok(Response::new(Box::pin(drop_in_background(
+        Ok(Response::new(Box::pin(stream_in_background(
             self.gate.consensus.clone(),
             file.map(Ok),
         ))))

@@ -12,7 +12,6 @@ mod claim;
 mod cluster;
 mod cors;
 mod denials;
-mod depth;
 mod gate;
 mod health;
 mod http;
@@ -23,6 +22,7 @@ mod lease;
 mod listener;
 mod maintenance;
 mod observed;
+mod unary;
 mod users;
 mod watch;
 
@@ -33,9 +33,9 @@ use axum::Router;
 use axum::body::Body;
 use tonic::codegen::http::{Response, Uri};
 use tonic::service::Routes;
+use tower::Service as _;
 use tribunal_proto::etcdserverpb::auth_server::AuthServer;
 use tribunal_proto::etcdserverpb::cluster_server::ClusterServer;
-use tribunal_proto::etcdserverpb::kv_server::KvServer;
 use tribunal_proto::etcdserverpb::lease_server::LeaseServer;
 use tribunal_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use tribunal_proto::etcdserverpb::watch_server::WatchServer;
@@ -44,8 +44,7 @@ use tribunal_proto::v3electionpb::election_server::ElectionServer;
 use tribunal_proto::v3lockpb::lock_server::LockServer;
 
 use crate::service::{
-    ApiError, AuthService, ClaimService, ClusterService, Consensus, KvService, LeaseService, MaintenanceService,
-    WatchSettings,
+    ApiError, AuthService, ClaimService, ClusterService, Consensus, LeaseService, MaintenanceService, WatchSettings,
 };
 
 pub use gate::{CertificateName, OPERATION_KEY};
@@ -56,10 +55,10 @@ pub(crate) use listener::ListenerService;
 pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::Adapter;
-use depth::DepthLimited;
 use gate::RequestGate;
 use health::HealthService;
-use large::OffloadingService;
+use kv::KvRouter;
+use listener::GrpcServices;
 pub(crate) use observed::GrpcMetrics;
 use observed::MeteredService;
 use users::Users;
@@ -111,7 +110,7 @@ pub(crate) fn client_service<C: Consensus>(
 ) -> ListenerService {
     let gate = RequestGate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
     let bytes_max = consensus.request_limits().message_bytes();
-    let kv = KvServer::new(Adapter::new(&gate, KvService::new));
+    let kv = MeteredService::new(&gate, KvRouter::new(&gate, bytes_max));
     let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
     let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
     let lock = LockServer::new(Adapter::new(&gate, ClaimService::new));
@@ -119,8 +118,7 @@ pub(crate) fn client_service<C: Consensus>(
     let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
     let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
     let watch = WatchServer::new(watch::Adapter::new(gate.clone(), settings.watches));
-    let kv = OffloadingService(consensus.clone(), DepthLimited(kv.max_decoding_message_size(bytes_max)));
-    let routes = Routes::new(MeteredService::new(&gate, kv))
+    let routes = Routes::new(kv.clone())
         .add_service(HealthServer::new(HealthService))
         .add_service(MeteredService::new(&gate, auth.max_decoding_message_size(bytes_max)))
         .add_service(MeteredService::new(&gate, cluster.max_decoding_message_size(bytes_max)))
@@ -143,7 +141,10 @@ pub(crate) fn client_service<C: Consensus>(
         }));
     }
     ListenerService {
-        grpc: Some(grpc),
+        grpc: Some(Arc::new(GrpcServices {
+            kv: Box::new(move |request| kv.clone().call(request)),
+            all: grpc,
+        })),
         pages: Some(http::finish(pages)),
         hosts: None,
         cors: None,

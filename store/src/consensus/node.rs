@@ -485,6 +485,7 @@ impl<E: Env> Node<E> {
     /// Keeps the info that another member sent about itself.
     pub(super) fn keep(&self, details: MemberDetails, level: u32) {
         self.known_details().insert(details.member, (details, level));
+        self.promote_provisional_alarm();
     }
 
     pub(super) fn forget(&self, member: u64) {

@@ -116,6 +116,19 @@ impl<E: Env> Node<E> {
         })
     }
 
+    /// Replicates a provisional alarm in the background if every member supports that now. Waiting for the next rejected
+    /// request instead would let a restart lose the alarm.
+    pub(super) fn promote_provisional_alarm(&self) {
+        if let Some(alarm) = self.provisional_alarm()
+            && self.all_support(&capability::ALARMS)
+        {
+            let node = self.clone();
+            self.spawn(Box::pin(async move {
+                node.replicate_space_alarm(alarm, Duration::MAX).await;
+            }));
+        }
+    }
+
     /// Raises or ends the provisional alarm on all members. One that misses the message still enforces its own quota.
     pub(super) async fn announce_space_alarm(&self, alarm: Option<ProvisionalAlarm>) {
         self.set_provisional_alarm(alarm);

@@ -5,10 +5,8 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
-use prometheus::Histogram;
 use prometheus::proto::MetricFamily;
 use tokio::runtime::Handle;
 use tribunal_env::{Disk, DiskFile, OpenMode};
@@ -16,6 +14,7 @@ use tribunal_env::{Disk, DiskFile, OpenMode};
 use super::config::DiskKind;
 use super::metrics::DiskMetrics;
 use super::privacy;
+use super::sync_thread::SyncThread;
 use super::volatile::{VolatileDisk, VolatileFile};
 
 /// The disk of a process, of either kind.
@@ -128,18 +127,7 @@ impl DiskFile for AnyFile {
 
     async fn sync_data(&self) -> io::Result<()> {
         match self {
-            Self::Real(file) => {
-                let (file, durations) = (Arc::clone(file.file()), file.sync_durations.clone());
-                blocking(move || {
-                    let began = Instant::now();
-                    file.sync_data()?;
-                    if let Some(durations) = durations {
-                        durations.observe(began.elapsed().as_secs_f64());
-                    }
-                    Ok(())
-                })
-                .await
-            }
+            Self::Real(file) => file.sync_thread.sync_data(Arc::clone(file.file())).await,
             Self::Volatile(file) => file.sync_data(),
         }
     }
@@ -182,7 +170,7 @@ impl RealDisk {
         let file = Arc::new(options.open(self.root.join(path))?);
         Ok(RealFile {
             file: Some(file),
-            sync_durations: self.metrics.of_file(path),
+            sync_thread: SyncThread::new(self.metrics.of_file(path)),
         })
     }
 }
@@ -191,7 +179,7 @@ impl RealDisk {
 pub struct RealFile {
     /// `None` only while this is dropped.
     file: Option<Arc<File>>,
-    sync_durations: Option<Histogram>,
+    sync_thread: SyncThread,
 }
 
 impl RealFile {

@@ -2,7 +2,7 @@
 //!
 //! All blocking code is here. Reads, writes to the page cache and most directory operations run on the calling thread,
 //! since passing them to another thread costs more than they do. Syncs and removals on the real disk, which wait for
-//! the device, run on a blocking thread.
+//! the device, run on other threads.
 
 #![expect(
     clippy::disallowed_methods,
@@ -27,6 +27,8 @@ mod privacy;
 mod restore;
 mod run;
 mod server;
+mod shared_calls;
+mod sync_thread;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -1,13 +1,16 @@
 //! The server for other members: passes calls and streams to an implementation of [`CallHandler`].
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use tribunal_env::{CallError, Env as _, PeerStream};
@@ -15,9 +18,9 @@ use tribunal_history::MemberId;
 use tribunal_proto::peer::peer_server::{Peer, PeerServer};
 use tribunal_proto::peer::{PeerCall, PeerMessage, PeerReply};
 
-use super::calls::{CALLS, answer_all};
+use super::calls::{PREFACE, answer_all};
 use super::env::RealEnv;
-use super::tls::{Acceptor, Side, incoming};
+use super::tls::{Acceptor, Connection, Side, incoming};
 use super::transport::{GREETING, STREAM_LENGTH, WINDOW_BYTES};
 use crate::consensus::wire::JOIN;
 use crate::consensus::{HandlerError, PeerHandler};
@@ -27,6 +30,15 @@ use crate::service::REQUEST_BYTES_CEILING;
 /// this bounds the cost of a wrong length. Entries are sent in messages of a megabyte, or one by one if they are
 /// longer, and no client request creates an entry of more than the ceiling.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (2 << 20);
+
+/// The stream on which earlier versions send short calls. If it is refused, they send unary calls.
+const CALL_STREAM: &str = "peer/calls";
+
+/// Time that a new connection gets to send its first byte.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum number of connections that have sent nothing yet. More wait in the system's queue.
+const SILENT_CONNECTIONS_MAX: usize = 1024;
 
 /// Answers calls and streams of other members.
 pub trait CallHandler: Send + Sync + 'static {
@@ -77,6 +89,11 @@ pub(super) async fn serve_peers_with(
     own: MemberId,
     answers: Arc<impl CallHandler>,
 ) -> Result<(), tonic::transport::Error> {
+    let handler = Arc::clone(&answers);
+    let grpc_connections = incoming(listener, Side::Peer, acceptor)
+        .map(move |Ok(connection)| divert_short_calls(connection, own, Arc::clone(&handler)))
+        .buffer_unordered(SILENT_CONNECTIONS_MAX)
+        .filter_map(|connection| std::future::ready(connection.map(Ok::<_, Infallible>)));
     let service = PeerServer::new(PeerService { own, answers })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(usize::MAX);
@@ -84,8 +101,26 @@ pub(super) async fn serve_peers_with(
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES * 2)
         .add_service(service)
-        .serve_with_incoming(incoming(listener, Side::Peer, acceptor))
+        .serve_with_incoming(grpc_connections)
         .await
+}
+
+/// Serves a connection in a new task if it is for short calls, and otherwise returns it. A silent one is closed.
+async fn divert_short_calls(
+    mut connection: Connection,
+    own: MemberId,
+    handler: Arc<impl CallHandler>,
+) -> Option<Connection> {
+    let first = timeout(FIRST_BYTE_TIMEOUT, connection.peek()).await.ok()?.ok()?;
+    if first != Some(PREFACE[0]) {
+        return Some(connection);
+    }
+    tokio::spawn(async move {
+        if let Err(error) = answer_all(own, handler, connection).await {
+            tracing::debug!(%error, "a connection from a peer has ended");
+        }
+    });
+    None
 }
 
 /// The Peer service. The transport interprets its codes: `FailedPrecondition` means not executed, and `Aborted` means
@@ -143,14 +178,7 @@ impl<A: CallHandler> Peer for PeerService<A> {
             return Err(Status::failed_precondition("the stream names no method"));
         };
         self.is_meant(to)?;
-        if method == CALLS {
-            return Ok(Response::new(answer_all(
-                self.own.0,
-                Arc::clone(&self.answers),
-                incoming,
-            )));
-        }
-        if !self.answers.accepts(&method) {
+        if method == CALL_STREAM || !self.answers.accepts(&method) {
             let why = format!("no streams of {method:?} are served here");
             return Err(Status::failed_precondition(why));
         }

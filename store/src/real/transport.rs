@@ -1,4 +1,5 @@
-//! gRPC transport to the other members: one HTTP/2 connection to each, maintained by its own task.
+//! Transport to the other members: one HTTP/2 connection to each, and another for [short calls](super::calls).
+//! One task maintains both, and they are used and dropped together.
 //!
 //! The transport distinguishes *refused* from *no response*. A connection is used only after the other member has
 //! answered a greeting on it, so a call that is not sent because there is no such connection was certainly not
@@ -10,12 +11,14 @@
 //! a second. Each connection is probed once per election timeout, so that a follower notices the loss of another one.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prometheus::proto::MetricFamily;
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -27,8 +30,9 @@ use tribunal_history::MemberId;
 use tribunal_proto::peer::peer_client::PeerClient;
 use tribunal_proto::peer::{PeerCall, PeerMessage};
 
-use super::calls::{CALLS, CallStream, SHORT_BYTES};
+use super::calls::{CallConnection, SHORT_BYTES};
 use super::metrics::{NetworkMetrics, PeerMetrics};
+use super::shared_calls::{CallerQueue, SharedCalls};
 use super::tls::TlsDialer;
 use crate::consensus::wire::{self, JoinResponse};
 use crate::kv::ANSWER_BYTES_MAX;
@@ -42,8 +46,8 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(50);
 /// Large enough for a batch of entries, which then does not wait for window updates.
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
 
-/// Maximum overhead around the longest client answer that another member sends back.
-const AROUND_ANSWER_BYTES: usize = 1 << 20;
+/// Maximum length of a response: the longest that a client can get, and room for its envelope.
+pub(super) const RESPONSE_BYTES_MAX: usize = ANSWER_BYTES_MAX + (1 << 20);
 
 /// Number of messages that may wait in a stream before its sender does.
 pub(super) const STREAM_LENGTH: usize = 64;
@@ -70,6 +74,7 @@ struct Peer {
     member: MemberId,
     urls: Vec<String>,
     link: watch::Sender<LinkState>,
+    read_index_calls: SharedCalls,
     metrics: PeerMetrics,
 }
 
@@ -88,8 +93,8 @@ enum LinkState {
 
 struct Connection {
     client: PeerClient<Channel>,
-    /// The stream for short calls; `None` if the other member runs an earlier version.
-    calls: Option<CallStream>,
+    /// The connection for short calls; `None` if the other member runs an earlier version.
+    calls: Option<CallConnection>,
     answered: Mutex<Instant>,
 }
 
@@ -155,8 +160,20 @@ impl GrpcTransport {
     pub(super) fn metrics(&self) -> Vec<MetricFamily> {
         self.metrics.collect()
     }
+}
 
+impl LocalMember {
+    /// Makes one call, and counts it.
     async fn exchange(&self, peer: &Peer, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+        let response = self.send(peer, method, body, within).await;
+        match &response {
+            Ok(body) => peer.metrics.received_bytes.inc_by(body.len() as u64),
+            Err(_) => peer.metrics.failures.inc(),
+        }
+        response
+    }
+
+    async fn send(&self, peer: &Peer, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + within;
         let to = peer.member;
         let connection = peer.connection(within).await?;
@@ -166,7 +183,7 @@ impl GrpcTransport {
         }
         peer.metrics.sent_bytes.inc_by(body.len() as u64);
         let no_answer = || {
-            if connection.silent_for() >= self.own.silence {
+            if connection.silent_for() >= self.silence {
                 peer.drop_connection(&connection, "it answered nothing");
             }
             CallError::TimedOut(format!("timed out after {within:?}"))
@@ -174,7 +191,7 @@ impl GrpcTransport {
         if body.len() <= SHORT_BYTES
             && let Some(calls) = &connection.calls
         {
-            let call = self.own.message(to, method, body);
+            let call = self.message(to, method, body);
             return match timeout(left, calls.call(call)).await {
                 Ok(Ok(answer)) => {
                     connection.has_answered();
@@ -187,9 +204,10 @@ impl GrpcTransport {
                 Err(_) => Err(no_answer()),
             };
         }
-        let request = self.own.call(to, method, body);
+        let request = self.call(to, method, body);
         let mut client = connection.client.clone();
-        match timeout(left, client.call(request)).await {
+        // Boxed, because it is much larger than the future of a short call.
+        match Box::pin(timeout(left, client.call(request))).await {
             Ok(Ok(reply)) => {
                 connection.has_answered();
                 Ok(reply.into_inner().body)
@@ -222,12 +240,10 @@ impl Transport for GrpcTransport {
 
     async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let peer = self.peer(to)?;
-        let response = self.exchange(&peer, method, body, within).await;
-        match &response {
-            Ok(body) => peer.metrics.received_bytes.inc_by(body.len() as u64),
-            Err(_) => peer.metrics.failures.inc(),
+        match method {
+            wire::READ_INDEX => peer.read_index_calls.call(body, within).await,
+            _ => self.own.exchange(&peer, method, body, within).await,
         }
-        response
     }
 
     /// Starts to connect at once.
@@ -243,13 +259,15 @@ impl Transport for GrpcTransport {
         let (link, _) = watch::channel(down);
         let urls = peer_urls.to_vec();
         let metrics = self.metrics.of_peer(self.own.member, member);
+        let (read_index_calls, readers) = SharedCalls::new();
         let peer = Arc::new(Peer {
             member,
             urls,
             link,
+            read_index_calls,
             metrics,
         });
-        tokio::spawn(keep_connected(Arc::clone(&self.own), Arc::clone(&peer)));
+        tokio::spawn(serve_peer(Arc::clone(&self.own), Arc::clone(&peer), readers));
         if let Some(before) = peers.insert(member, peer) {
             before.link.send_replace(LinkState::Closed);
         }
@@ -419,6 +437,20 @@ impl Peer {
 }
 
 impl Connection {
+    /// Exchanges a greeting on both connections at once.
+    async fn greet(&self, own: &LocalMember, member: MemberId) -> Result<(), String> {
+        let with_grpc = async {
+            let response = self.client.clone().call(own.call(member, GREETING, Bytes::new())).await;
+            response.map_err(|status| status.message().to_owned())
+        };
+        let as_short_call = async {
+            let Some(calls) = &self.calls else { return Ok(()) };
+            let response = calls.call(own.message(member, GREETING, Bytes::new())).await;
+            response.flatten().map(drop).map_err(|error| error.to_string())
+        };
+        tokio::try_join!(with_grpc, as_short_call).map(drop)
+    }
+
     fn has_answered(&self) {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
@@ -430,6 +462,19 @@ impl Connection {
 
 fn closed() -> CallError {
     CallError::Refused("it is no member any more, or is reached elsewhere".to_owned())
+}
+
+/// Runs the background work for a member until its link is closed.
+async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue) {
+    let connecting = tokio::spawn(keep_connected(Arc::clone(&own), Arc::clone(&peer)));
+    let ask_read_index = |body, within| {
+        let (own, peer) = (Arc::clone(&own), Arc::clone(&peer));
+        async move { own.exchange(&peer, wire::READ_INDEX, body, within).await }
+    };
+    tokio::select! {
+        _ = connecting => {}
+        () = readers.serve(ask_read_index) => {}
+    }
 }
 
 /// Connects whenever there is no connection, and probes the one that there is.
@@ -485,18 +530,16 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
 /// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or
 /// silent.
 async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
-    let mut client = connection.client.clone();
     loop {
         let began = Instant::now();
-        let greeting = own.call(peer.member, GREETING, Bytes::new());
         // A slow member is not a lost one, so a probe waits much longer than a heartbeat does.
         let probe_timeout = 6 * own.silence;
-        match timeout(probe_timeout, client.call(greeting)).await {
-            Ok(Ok(_)) => {
+        match timeout(probe_timeout, connection.greet(own, peer.member)).await {
+            Ok(Ok(())) => {
                 connection.has_answered();
                 peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
             }
-            Ok(Err(status)) => return peer.drop_connection(connection, status.message()),
+            Ok(Err(why)) => return peer.drop_connection(connection, &why),
             Err(_) if connection.silent_for() >= probe_timeout => {
                 return peer.drop_connection(connection, "it did not respond to a probe");
             }
@@ -535,30 +578,39 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Conne
         };
         let channel = channel.map_err(|error| failed(&error))?;
         let mut client = PeerClient::new(channel)
-            .max_decoding_message_size(ANSWER_BYTES_MAX + AROUND_ANSWER_BYTES)
+            .max_decoding_message_size(RESPONSE_BYTES_MAX)
             .max_encoding_message_size(usize::MAX);
         let greeting = own.call(member, GREETING, Bytes::new());
         client.call(greeting).await.map_err(|status| failed(&status))?;
-        // A joining member only asks one question.
-        let calls = match member {
-            MemberId(0) => None,
-            _ => {
-                let opening = own.message(member, CALLS, Bytes::new());
-                let opened = CallStream::open(client.clone(), opening).await;
-                opened.map_err(|status| failed(&status))?
-            }
-        };
-        Ok((client, calls))
+        Ok(client)
     };
-    let (client, calls) = timeout(own.silence, greet)
-        .await
-        .map_err(|_| format!("{url} did not answer within {:?}", own.silence))?
-        .map_err(|error: String| format!("{url}: {error}"))?;
+    let too_slow = |_| format!("{url} did not answer within {:?}", own.silence);
+    let client = timeout(own.silence, greet).await.map_err(too_slow)?;
+    let client = client.map_err(|error: String| format!("{url}: {error}"))?;
+    // A joining member only asks one question.
+    let calls = if member == MemberId(0) {
+        None
+    } else {
+        let opened = timeout(own.silence, open_calls(url, dialer)).await.map_err(too_slow)?;
+        opened.map_err(|error| format!("{url}: {}", failed(&error)))?
+    };
     Ok(Connection {
         client,
         calls,
         answered: Mutex::new(Instant::now()),
     })
+}
+
+/// Opens the connection for short calls, if the member supports it.
+async fn open_calls(url: &str, dialer: Option<&TlsDialer>) -> io::Result<Option<CallConnection>> {
+    if let Some(dialer) = dialer {
+        return Ok(CallConnection::open(dialer.connect(url).await?.into_inner()).await);
+    }
+    let uri: Uri = url.parse().map_err(io::Error::other)?;
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(80))).await?;
+    stream.set_nodelay(true)?;
+    Ok(CallConnection::open(stream).await)
 }
 
 /// Replaces the errors that etcd's peer port causes with an explanation. Depending on its version, etcd

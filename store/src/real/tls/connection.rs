@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
@@ -18,6 +18,19 @@ pub enum Connection {
     Plain(TcpStream),
     /// A TLS connection after its handshake.
     Secure(Box<TlsStream<TcpStream>>),
+}
+
+impl Connection {
+    /// Waits for the next byte, and returns it without consuming it. Returns `None` at the end of the stream.
+    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
+        match self {
+            Self::Plain(stream) => {
+                let mut byte = [0];
+                Ok((stream.peek(&mut byte).await? > 0).then_some(byte[0]))
+            }
+            Self::Secure(stream) => Ok(stream.fill_buf().await?.first().copied()),
+        }
+    }
 }
 
 impl Connected for Connection {

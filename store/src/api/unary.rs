@@ -1,0 +1,141 @@
+//! The framing of a unary gRPC call: one message in, one message out.
+//!
+//! tonic treats both directions as streams, with a buffer of 8 KiB each, which costs more than a small read does. It
+//! also encodes a response on the thread that polls it. For a million keys that takes a few hundred milliseconds,
+//! during which the member could not replicate.
+//!
+//! Source: gRPC's documentation, "gRPC over HTTP2".
+
+use std::convert::Infallible;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::stream;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::header::CONTENT_TYPE;
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
+
+use super::status;
+use crate::service::ApiError;
+
+/// Length of what precedes a message: a flag for compression, and the message's length.
+const PREFIX_BYTES: usize = 5;
+
+/// Reads and decodes a request of at most `bytes_max` bytes. The errors are those of the other services.
+pub(super) async fn read<T: Message + Default>(
+    request: Request<Body>,
+    bytes_max: usize,
+) -> Result<tonic::Request<T>, Status> {
+    let (head, mut body) = request.into_parts();
+    // A small request arrives in one frame, and is not copied.
+    let mut received = Bytes::new();
+    let mut end = None;
+    while let Some(frame) = body.frame().await {
+        // As in tonic, further messages are ignored.
+        let (Ok(data), None) = (frame?.into_data(), end) else {
+            continue;
+        };
+        if received.is_empty() {
+            received = data;
+        } else {
+            let mut joined = BytesMut::from(received);
+            joined.extend_from_slice(&data);
+            received = joined.freeze();
+        }
+        end = message_end(&received, bytes_max)?;
+    }
+    received.truncate(end.ok_or_else(|| Status::internal("the request's message is missing or incomplete"))?);
+    received.advance(PREFIX_BYTES);
+    let message = T::decode(received).map_err(|error| match error.to_string() {
+        // The same error as for a transaction that is nested slightly less deeply.
+        why if ApiError::is_too_deep(&why) => status(ApiError::too_many_operations()),
+        why => Status::internal(why),
+    })?;
+    Ok(tonic::Request::from_http(Request::from_parts(head, message)))
+}
+
+/// Checks the beginning of a request's body, and returns where its message ends if it is complete.
+fn message_end(received: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
+    let Some((&[is_compressed, length @ ..], message)) = received.split_first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(length) as usize;
+    if is_compressed != 0 {
+        return Err(Status::unimplemented("compressed requests are not supported"));
+    }
+    if length > bytes_max {
+        return Err(Status::out_of_range(format!(
+            "Error, decoded message length too large: found {length} bytes, the limit is: {bytes_max} bytes"
+        )));
+    }
+    Ok((message.len() >= length).then_some(PREFIX_BYTES + length))
+}
+
+/// Encodes a successful response, and frees the message.
+pub(super) fn respond(message: impl Message) -> Result<Response<Body>, Status> {
+    let length = message.encoded_len();
+    let prefix = u32::try_from(length).map_err(|_| status(ApiError::answer_too_large()))?;
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(0);
+    bytes.put_u32(prefix);
+    message.encode_raw(&mut bytes);
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    let frames = [Frame::data(Bytes::from(bytes)), Frame::trailers(trailers)];
+    let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)));
+    let mut response = Response::new(Body::new(body));
+    let grpc = HeaderValue::from_static("application/grpc");
+    response.headers_mut().insert(CONTENT_TYPE, grpc);
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use proptest::prelude::*;
+    use tonic::Code;
+    use tribunal_proto::etcdserverpb::PutRequest;
+
+    use super::*;
+
+    fn put(value_bytes: usize) -> PutRequest {
+        PutRequest {
+            value: vec![7; value_bytes].into(),
+            ..PutRequest::default()
+        }
+    }
+
+    fn encoded(message: PutRequest) -> Bytes {
+        let body = respond(message).expect("small").into_body().collect().now_or_never();
+        body.expect("nothing waits").expect("no error").to_bytes()
+    }
+
+    /// Reads a body that arrives in frames of this size, with a limit of 100 bytes.
+    fn decoded(body: &[u8], frame_bytes: usize) -> Result<PutRequest, Code> {
+        let frame = |chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk)));
+        let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
+        let request = Request::new(Body::new(StreamBody::new(stream::iter(frames))));
+        let read = read(request, 100).now_or_never().expect("nothing waits");
+        read.map(tonic::Request::into_inner).map_err(|status| status.code())
+    }
+
+    proptest! {
+        #[test]
+        fn the_first_message_is_read_if_it_is_complete(value_bytes in 0..=98_usize, frame_bytes in 1..120_usize) {
+            let body = encoded(put(value_bytes));
+            prop_assert_eq!(decoded(&body, frame_bytes), Ok(put(value_bytes)));
+            prop_assert_eq!(decoded(&body[..body.len() - 1], frame_bytes), Err(Code::Internal));
+            prop_assert_eq!(decoded(&body.repeat(2), frame_bytes), Ok(put(value_bytes)));
+        }
+    }
+
+    #[test]
+    fn the_prefix_is_checked_before_the_message_arrives() {
+        assert_eq!(decoded(&encoded(put(99))[..PREFIX_BYTES], 9), Err(Code::OutOfRange));
+        assert_eq!(decoded(&[1, 0, 0, 0, 9], 9), Err(Code::Unimplemented));
+        assert_eq!(decoded(&[], 9), Err(Code::Internal));
+    }
+}
