@@ -108,6 +108,7 @@ const REAL_WORLD: &[&str] = &[
     "src/cli/",
     "runner/src/bench.rs",
     "runner/src/campaigns/execute.rs",
+    "runner/src/crash/",
     "runner/src/doctor/",
     "runner/src/explore/",
     "runner/src/files.rs",

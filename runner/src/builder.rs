@@ -74,6 +74,11 @@ impl TestBuilder {
         self.set("nemesis", faults)
     }
 
+    /// Tests one node against simulated power failures, as `tribunal crash-test` does.
+    pub fn crash_test(self) -> Self {
+        self.enable("crash-test")
+    }
+
     /// Sets the length of the phase under faults.
     pub fn time_limit(self, time: Duration) -> Self {
         self.set("time-limit", humantime::format_duration(time).to_string())

@@ -43,7 +43,7 @@ pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> Str
 }
 
 /// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
-fn of_finding(finding: &Finding) -> String {
+pub(crate) fn of_finding(finding: &Finding) -> String {
     let title = finding.class.title();
     let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
     let key = finding.key.as_ref().map(|key| format!("key {key}"));

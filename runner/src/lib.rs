@@ -24,6 +24,7 @@ mod compat;
 #[doc(hidden)]
 pub mod control;
 mod coverage;
+mod crash;
 #[doc(hidden)]
 pub mod doctor;
 #[doc(hidden)]
@@ -189,6 +190,9 @@ pub trait Progress: Send + Sync {
 
     /// Called with a line that the user should see at once.
     fn notice(&self, _line: &str) {}
+
+    /// Called several times a second during a crash test, with the numbers of crash states that were tried and that failed.
+    fn crash_states(&self, _elapsed: Duration, _tried: u64, _failed: u64) {}
 
     /// Called while a finding is narrowed down, when request `request` of `of` is sent again.
     fn narrowed(&self, _elapsed: Duration, _request: usize, _of: usize) {}

@@ -44,7 +44,10 @@ impl Test {
         interrupt: BoxFuture<'static, ()>,
     ) -> LocalBoxFuture<'a, Result<(Report, PathBuf), RunError>> {
         // Boxed, so that the run loop is compiled in this crate and not again in each caller's.
-        Box::pin(run_test(self, policy, progress, interrupt))
+        match self.spec.config.crash_test {
+            true => Box::pin(crate::crash::run(self, policy, progress, interrupt)),
+            false => Box::pin(run_test(self, policy, progress, interrupt)),
+        }
     }
 }
 

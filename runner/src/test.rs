@@ -45,7 +45,8 @@ impl Test {
         registry: &Registry,
         selection: &Selection,
     ) -> anyhow::Result<Self> {
-        let (mut config, mut registry) = (config.clone(), registry.clone());
+        let (requested, mut config, mut registry) = (config, config.clone(), registry.clone());
+        crate::crash::restrict_settings(&mut config)?;
         let extensions = backend.driver().apply_system_file(&mut config, &mut registry)?;
         let capabilities = backend.driver().probe(&config, seed)?;
         let is_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
@@ -65,6 +66,7 @@ impl Test {
         };
         let mut spec = resolve(request, capabilities, &registry)?;
         backend.adapt(&mut spec)?;
+        crate::crash::adapt(&backend, &mut spec, requested)?;
         Ok(Self { backend, spec })
     }
 

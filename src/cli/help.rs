@@ -13,7 +13,15 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Get started", &["demo", "init", "doctor"]),
     (
         "Run tests",
-        &["run", "campaign", "merge", "maelstrom", "check", "cluster"],
+        &[
+            "run",
+            "crash-test",
+            "campaign",
+            "merge",
+            "maelstrom",
+            "check",
+            "cluster",
+        ],
     ),
     ("Investigate a run", &["report", "rerun", "shrink"]),
     ("Bundled store", &["simulate", "replay", "explore", "node", "snapshot"]),
@@ -50,6 +58,16 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             (
                 "Test your own store with five nodes",
                 "run --system toy/store.toml --nodes 5",
+            ),
+        ],
+    ),
+    (
+        "crash-test",
+        &[
+            ("Test a storage engine", "crash-test --system engine/store.toml"),
+            (
+                "Try only what ext4 and XFS do, for five minutes",
+                "crash-test --system engine/store.toml --filesystem ext4 --time-limit 5m",
             ),
         ],
     ),

@@ -1,6 +1,7 @@
 //! `tribunal init`: writes a system file, a client and a toy store, which work together and are meant to be replaced.
 
 mod compose;
+mod embedded;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub struct InitArgs {
     #[arg(required_unless_present = "from_compose")]
     name: Option<PathBuf>,
     /// Programming language of the client and the toy store
-    #[arg(long, value_enum, required_unless_present_any = ["from", "from_compose"])]
+    #[arg(long, value_enum, required_unless_present_any = ["from", "from_compose", "embedded"])]
     lang: Option<Language>,
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
     #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
@@ -31,6 +32,9 @@ pub struct InitArgs {
     from_compose: Option<PathBuf>,
     #[command(flatten)]
     compose: compose::ComposeArgs,
+    /// Write one program that opens a storage engine itself, for `tribunal crash-test`. The default language is Python
+    #[arg(long, conflicts_with_all = ["from", "from_compose", "with"])]
+    embedded: bool,
     /// Also write examples of these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     with: Vec<Part>,
@@ -146,6 +150,9 @@ impl InitArgs {
                 .collect();
         }
         let lang = self.lang.unwrap_or(Language::Python);
+        if self.embedded {
+            return embedded::files(lang, name);
+        }
         let toy = lang.files().iter();
         let mut files: Vec<_> = toy
             .map(|(file, text)| ((*file).to_owned(), text.replace(NAME, name)))
@@ -186,7 +193,8 @@ pub fn run(args: &InitArgs) -> Exit {
         answer!("{}", path.display());
     }
     let program = program();
-    answer!("\nNext: {program} doctor {file}\n      {program} run --system {file}");
+    let verb = if args.embedded { "crash-test" } else { "run" };
+    answer!("\nNext: {program} doctor {file}\n      {program} {verb} --system {file}");
     Ok(0)
 }
 

@@ -19,6 +19,7 @@ mod campaign;
 mod check;
 mod child;
 mod cluster;
+mod crash_test;
 mod demo;
 mod doctor;
 mod exit;
@@ -59,6 +60,7 @@ use clap::{ColorChoice, FromArgMatches as _, Parser, Subcommand};
 use self::exit::{Exit, Fatal, usage};
 use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::settings::values;
+use tribunal_world_process::embedded;
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;
@@ -85,6 +87,11 @@ enum Verb {
     /// Starts the cluster, runs a workload while injecting faults, repairs the faults, and checks the recorded history.
     /// The verdict is the last line of the output.
     Run(Box<run::RunCommand>),
+    /// Test one node or a library against simulated power failures
+    ///
+    /// Records the file operations of a short run, and builds the states that a disk may hold after a power failure at
+    /// each of them. It starts the program on each state, reads everything back, and checks the history.
+    CrashTest(Box<crash_test::CrashTestArgs>),
     /// Run many tests from one file and report the new failures
     Campaign(Box<campaign::CampaignArgs>),
     /// Combine the results of a campaign that ran in shards
@@ -169,6 +176,9 @@ fn execute() -> Exit {
     if words.get(1).is_some_and(|verb| verb == tribunal_agent::VERB) {
         return Ok(tribunal_agent::main(&words[2..]));
     }
+    if words.get(1).is_some_and(|verb| verb == embedded::VERB) {
+        return Ok(embedded::main(&words[2..])?);
+    }
     let color = color(&words);
     output::use_color(color);
     let mut command = help::command().color(color);
@@ -202,6 +212,7 @@ fn execute() -> Exit {
     };
     match verb {
         Verb::Run(args) => run::run(*args),
+        Verb::CrashTest(args) => crash_test::run(&args),
         Verb::Campaign(args) => campaign::run(*args),
         Verb::Merge(args) => merge::run(args),
         Verb::Simulate(args) => simulate::run(args),

@@ -139,6 +139,16 @@ impl Progress for ProgressDisplay {
         output::above(self.bar.as_ref(), line);
     }
 
+    fn crash_states(&self, elapsed: Duration, tried: u64, failed: u64) {
+        let line = format!("{tried} crash states tried, {failed} failed");
+        let Some(bar) = &self.bar else {
+            return self.plain(elapsed, &line);
+        };
+        bar.set_prefix("crash test");
+        bar.set_position(elapsed.as_millis() as u64);
+        bar.set_message(line);
+    }
+
     fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
         let line = format!("resending request {request} of {of} to find the one that made the replicas diverge");
         match &self.bar {

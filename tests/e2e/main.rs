@@ -14,6 +14,7 @@ mod campaign;
 mod cluster;
 mod compose;
 mod composed_faults;
+mod crash;
 mod custom_faults;
 mod extensions;
 mod harness_errors;

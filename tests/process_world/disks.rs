@@ -202,6 +202,9 @@ fn sync_and_write_errors_begin_and_end() {
     shell.fails("dd if=a of=a seek=1 bs=2 conv=notrunc", "Input/output error");
     shell.fails("rm a", "Input/output error");
     shell.set(|_| ());
+    // As on Linux, a second sync succeeds without the pages of the first, until they are written again.
+    shell.succeeds("sync a && grep -q x a");
+    assert_eq!(shell.durable("a").as_deref(), Some("\0\0"));
     shell.succeeds("echo y >> a && sync a");
     assert_eq!(shell.durable("a").as_deref(), Some("x\ny\n"));
     let counts = shell.control().counts().expect("counted");
@@ -347,8 +350,23 @@ fn a_power_failure_after_a_write_tears_it() {
         "echo x > a; dd if=/dev/zero bs=3000 count=1 >> a",
     );
     let damage = shell.crash(trap).damage;
-    assert_eq!(damage.as_deref(), Some("the write was torn after 1022 of 3000 bytes"));
+    assert_eq!(
+        damage.as_deref(),
+        Some("the write to a (offset 2, 3000 bytes) was torn after 1022 of 3000 bytes")
+    );
     assert_eq!(shell.durable("a"), Some(format!("x\n{}", "\0".repeat(1022))));
+}
+
+#[test]
+fn a_requested_power_failure_keeps_a_truncation_and_lists_what_it_loses() {
+    let Some(mut shell) = Program::shell() else { return };
+    shell.succeeds("echo old > a && sync a && echo new > a");
+    shell.control().request_power_failure().expect("written");
+    eventually("the power is cut", || shell.control().power_failure().is_some());
+    shell.kill();
+    let loss = shell.control().power_failure();
+    assert_eq!(loss.as_deref(), Some("the write to a (offset 0, 4 bytes) was lost"));
+    assert_eq!(shell.durable("a").as_deref(), Some(""));
 }
 
 #[test]

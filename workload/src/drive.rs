@@ -13,7 +13,7 @@ use tribunal_env::{Env, Purpose, Stream};
 use tribunal_history::{NodeId, Outcome, Property, PropertyClass};
 
 use crate::client::Client;
-use crate::generator::Generator;
+use crate::generator::{Generator, Op};
 use crate::recorder::Recorder;
 use crate::session::{Counts, Session, Worker};
 
@@ -107,6 +107,16 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
         connects_failed: session.connects_failed,
         stall: session.stall,
     }
+}
+
+/// Performs one operation with a client that is connected, and returns whether it succeeded.
+pub async fn perform_once<E: Env, C: Client, R: Recorder>(
+    worker: Worker<'_, E, C, R>,
+    generator: &mut dyn Generator,
+    op: &Op,
+) -> bool {
+    let limit = worker.settings.operation_timeout;
+    Session::new(worker, limit).perform(generator, op).await
 }
 
 /// Performs the generator's setup operations in order, each until it succeeds, for at most `bound` in all.

@@ -7,6 +7,7 @@
 //! | dependency cycle | [`cycle`]: the transactions as a graph, with one line of evidence per edge |
 //! | watch | [`watch`]: the responses of the watch on a revision axis |
 //! | missing set elements | [`set`]: the acknowledged elements of each node over time |
+//! | crash state | [`disk`]: the file operations, with the lost ones marked |
 //! | lock | [`lock`]: the holders over time |
 //!
 //! Pictures are drawn from the finding and the history, so they also appear when a report is rebuilt. Those with a time
@@ -23,11 +24,13 @@ use crate::{picture, words};
 
 mod chart;
 mod cycle;
+mod disk;
 mod lock;
 mod prose;
 mod set;
 mod watch;
 
+pub use disk::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
 pub use prose::finding_lines;
 
 /// The style sheet of the findings, for the page that contains them.
@@ -104,6 +107,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         })),
         operations => operations.map(TemplateValue::from_safe_string),
         statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script(dir, finding)),
+        disk => extras.dir.filter(|_| is_drawn).and_then(|dir| disk::table(dir, index + 1)),
         legend => prose::legend(finding),
         table => finding.picture.as_ref().map(table),
         messages => messages.map(TemplateValue::from_safe_string),

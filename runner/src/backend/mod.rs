@@ -18,7 +18,7 @@ use tribunal_checker::Consistency;
 use tribunal_history::{Property, Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_world_process::logs::LogFeed;
-use tribunal_world_process::{System, ToolEnv};
+use tribunal_world_process::{ClusterConfig, System, ToolEnv};
 
 pub(crate) use self::capabilities::{
     Capabilities, Defaults, DiskModel, Feature, Leadership, Probe, ReplicaComparison, SystemTraits,
@@ -128,6 +128,11 @@ pub(crate) trait Driver {
     /// Starts the cluster in real time, runs the phases, and stops it. Also returns the properties that the backend
     /// measured itself.
     fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)>;
+
+    /// Returns the configuration of one node on a recording disk in `dir`, if the backend can have one.
+    fn single_node(&self, _spec: &RunSpec, _dir: &Path) -> Option<ClusterConfig> {
+        None
+    }
 
     /// Looks for the request that made the replicas diverge, if they did.
     fn narrow<'a>(&'a self, _run: ActiveRun<'a>, _seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {

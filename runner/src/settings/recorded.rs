@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
-    const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s \
+    const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
         lie=stale-read liveness-bound=1m5s min-ok=3 \
@@ -167,7 +167,7 @@ mod tests {
         // It conflicts with other flags, and `repeating` takes it only from the command line.
         let recorded = RECORDED.keys().filter(|flag| *flag != "url");
         assert!(recorded.sorted().eq(flags.keys()), "{RECORDED:?}");
-        let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}")));
+        let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}").replace("=true", "")));
         assert_eq!(config.expect("valid flags").flags(), flags);
     }
 }

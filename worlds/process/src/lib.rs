@@ -18,6 +18,7 @@ pub mod children;
 pub mod client;
 pub mod cluster;
 pub mod compose;
+pub mod embedded;
 pub mod env;
 pub mod error;
 mod harness;
@@ -49,6 +50,7 @@ pub use link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use messages::{MessageClient, ProtocolErrors};
 pub use network::NetworkMode;
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
+pub use tribunal_disk as disk;
 pub use world::{ProcessClient, ProcessWorld};
 #[doc(hidden)]
 pub use {children::Ending, children::Surroundings, link::Blocked, link::Terms, messages::Troubles};

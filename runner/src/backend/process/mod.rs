@@ -11,10 +11,11 @@ use futures_util::future::LocalBoxFuture;
 use tribunal_history::file::replace;
 use tribunal_history::{AnomalyClass, FaultKind, NodeId, Property, Report, Schedule};
 use tribunal_reports::shell_word;
+use tribunal_world_process::cluster::SingleNode;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes};
-use tribunal_world_process::{DiskMode, NetworkMode, System, SystemFile, helper};
+use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
 #[cfg(feature = "bundled")]
 pub(crate) use self::cluster::shortens_logs;
@@ -165,6 +166,16 @@ impl Driver for System {
 
     fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
         Box::pin(async move { (cluster::run(self, run).await, Vec::new()) })
+    }
+
+    fn single_node(&self, spec: &RunSpec, dir: &Path) -> Option<ClusterConfig> {
+        let config = ClusterConfig {
+            heartbeat: spec.cluster.heartbeat,
+            election: spec.cluster.election_timeout,
+            snapshots: spec.config.snapshots(),
+            ..ClusterConfig::new(self.clone(), 1, dir)
+        };
+        SingleNode::is_possible(self).then_some(config)
     }
 
     fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {

@@ -1,6 +1,6 @@
 //! Contents of a file as readers see them, apart from what is durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -8,10 +8,7 @@ use std::os::unix::fs::FileExt as _;
 
 use nix::unistd::{Whence, lseek};
 
-const PAGE: u64 = 4096;
-
-/// The unit that a disk writes atomically.
-const SECTOR: u64 = 512;
+use crate::model::PAGE;
 
 type Page = Box<[u8; PAGE as usize]>;
 
@@ -20,6 +17,8 @@ type Page = Box<[u8; PAGE as usize]>;
 pub(crate) struct Contents {
     /// Pages written since the last sync.
     pages: BTreeMap<u64, Page>,
+    /// Those of them that a failed sync has marked clean. Readers see them, and syncs skip them.
+    dropped: BTreeSet<u64>,
     length: u64,
     /// Length of the part of the underlying file that is still valid. The rest was truncated and reads as zeros.
     kept: u64,
@@ -32,6 +31,7 @@ impl Contents {
         let length = file.metadata()?.len();
         Ok(Self {
             pages: BTreeMap::new(),
+            dropped: BTreeSet::new(),
             length,
             kept: length,
             is_changed: false,
@@ -94,6 +94,7 @@ impl Contents {
             if let Some(page) = self.pages.get_mut(&number) {
                 page[(at - start) as usize..(to - start) as usize].copy_from_slice(part);
             }
+            self.dropped.remove(&number);
             at = to;
         }
         self.length = self.length.max(end);
@@ -115,6 +116,7 @@ impl Contents {
     pub(crate) fn set_length(&mut self, length: u64) {
         if length < self.length {
             self.pages.split_off(&length.div_ceil(PAGE));
+            self.dropped.split_off(&(length / PAGE));
             if let Some(page) = self.pages.get_mut(&(length / PAGE)) {
                 page[(length % PAGE) as usize..].fill(0);
             }
@@ -148,30 +150,28 @@ impl Contents {
         Ok(())
     }
 
-    /// Simulates a power failure during the write-back of the last write, which covered `written`: the file becomes
-    /// durable up to a sector boundary near the middle of that write, or up to its end if it has no boundary. Returns
-    /// the number of its bytes that are durable. The contents must not be used afterwards.
-    pub(crate) fn tear(&mut self, file: &File, written: Range<u64>) -> io::Result<u64> {
-        let middle = written.start.midpoint(written.end) / SECTOR * SECTOR;
-        let boundary = [middle, middle + SECTOR]
-            .into_iter()
-            .find(|boundary| written.start < *boundary && *boundary < written.end);
-        let end = boundary.unwrap_or(written.end);
-        // The sector in which an untorn write ends is written completely.
-        self.write_back(file, end.next_multiple_of(SECTOR).min(self.length))?;
-        Ok(end - written.start)
+    /// Writes these bytes to the underlying file, and gives it this length, as a power failure might leave it. The contents
+    /// must not be used afterwards.
+    pub(crate) fn persist(&self, file: &File, ranges: Vec<Range<u64>>, length: u64) -> io::Result<()> {
+        for range in ranges {
+            let end = range.end.min(length).max(range.start);
+            for (number, page) in self.pages.range(range.start / PAGE..end.div_ceil(PAGE)) {
+                let start = number * PAGE;
+                let (from, to) = (range.start.max(start), end.min(start + PAGE));
+                file.write_all_at(&page[(from - start) as usize..(to - start) as usize], from)?;
+            }
+        }
+        file.set_len(length)
     }
 
-    /// Applies a pending truncation, and writes the unsynced bytes before `end` to the underlying file.
-    fn write_back(&self, file: &File, end: u64) -> io::Result<()> {
-        if self.kept < file.metadata()?.len() {
-            file.set_len(self.kept)?;
-        }
-        for (number, page) in self.pages.range(..end.div_ceil(PAGE)) {
-            let start = number * PAGE;
-            file.write_all_at(&page[..(end - start).min(PAGE) as usize], start)?;
-        }
-        Ok(())
+    /// Marks the unsynced pages clean, as Linux does when a sync fails.
+    pub(crate) fn drop_pages(&mut self) {
+        self.dropped = self.pages.keys().copied().collect();
+    }
+
+    /// Makes the next sync write the pages that a failed one has dropped.
+    pub(crate) fn recover_pages(&mut self) {
+        self.dropped.clear();
     }
 
     /// Makes the contents durable. If this fails or is interrupted, only a part of them is.
@@ -179,11 +179,18 @@ impl Contents {
         if !self.is_changed {
             return Ok(());
         }
-        self.write_back(file, self.length)?;
-        file.set_len(self.length)?;
-        self.pages.clear();
+        if self.kept < file.metadata()?.len() {
+            file.set_len(self.kept)?;
+        }
+        let dirty = self.pages.keys().filter(|number| !self.dropped.contains(number));
+        self.persist(
+            file,
+            dirty.map(|number| number * PAGE..(number + 1) * PAGE).collect(),
+            self.length,
+        )?;
+        self.pages.retain(|number, _| self.dropped.contains(number));
         self.kept = self.length;
-        self.is_changed = false;
+        self.is_changed = !self.pages.is_empty();
         Ok(())
     }
 }
@@ -221,24 +228,6 @@ mod tests {
     }
 
     proptest! {
-        /// Goal: a torn write leaves every sector either old or new, and never damages other synced data.
-        #[test]
-        fn a_write_is_torn_only_between_sectors(synced in 0..9_000_usize, offset in 0..9_000_u64, length in 1..9_000_u64) {
-            let file = tempfile::tempfile()?;
-            let mut contents = Contents::of(&file)?;
-            contents.write(&file, 0, &vec![1; synced])?;
-            contents.sync(&file)?;
-            contents.write(&file, offset, &vec![2; length as usize])?;
-            let kept = contents.tear(&file, offset..offset + length)?;
-            let crosses = offset / SECTOR != (offset + length - 1) / SECTOR;
-            prop_assert_eq!(kept < length, crosses);
-            prop_assert!(kept > 0 && (!crosses || (offset + kept).is_multiple_of(SECTOR)));
-            let mut expected = vec![1; synced];
-            expected.resize(synced.max((offset + kept) as usize), 0);
-            expected[offset as usize..(offset + kept) as usize].fill(2);
-            prop_assert!(Contents::of(&file)?.read(&file, 0, u64::MAX)? == expected);
-        }
-
         /// Goal: readers see every write, and after a power failure what was synced last. Method: random steps,
         /// compared with two plain vectors.
         #[test]

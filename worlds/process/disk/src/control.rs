@@ -19,6 +19,8 @@ pub(crate) const HELD: &str = "held.json";
 pub(crate) const POINTS: &str = "points.json";
 pub(crate) const WRITE_THROUGH: &str = "write-through";
 pub(crate) const KILLED: &str = "killed";
+const POWER_REQUEST: &str = "cut-power";
+pub(crate) const POWER_FAILURE: &str = "power-failure.json";
 pub(crate) const SYNC_REQUEST: &str = "sync";
 
 /// The directory with the control files of a disk.
@@ -111,6 +113,29 @@ impl Control {
         self.0.join(SYNC_REQUEST).exists()
     }
 
+    /// Asks the disk to simulate a power failure. It then stops responding, and its process must be killed.
+    ///
+    /// # Errors
+    /// If the request cannot be written.
+    pub fn request_power_failure(&self) -> io::Result<()> {
+        fs::write(self.0.join(POWER_REQUEST), "")
+    }
+
+    /// Removes the request for a power failure and its result, so that the next mount does not see them.
+    pub fn end_power_failure(&self) {
+        self.remove(POWER_REQUEST);
+        self.remove(POWER_FAILURE);
+    }
+
+    pub(crate) fn is_power_failure_requested(&self) -> bool {
+        self.0.join(POWER_REQUEST).exists()
+    }
+
+    /// Returns what a power failure has lost, once it has happened. It is empty if nothing was lost.
+    pub fn power_failure(&self) -> Option<String> {
+        self.read(POWER_FAILURE).ok().flatten()
+    }
+
     /// Replaces a file atomically.
     pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let path = self.0.join(name);
@@ -131,7 +156,7 @@ impl Control {
         let _ = fs::remove_file(self.0.join(name));
     }
 
-    fn read<T: DeserializeOwned + Default>(&self, name: &str) -> io::Result<T> {
+    pub(crate) fn read<T: DeserializeOwned + Default>(&self, name: &str) -> io::Result<T> {
         match fs::read(self.0.join(name)) {
             Ok(text) => Ok(serde_json::from_slice(&text)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),

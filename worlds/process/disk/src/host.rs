@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::fd::IntoRawFd as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -19,13 +19,20 @@ use nix::unistd::{getegid, geteuid};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::control::{Control, SYNC_REQUEST};
+use crate::recording::WRITEBACK_REQUEST;
 use crate::serve::Disk;
 
 /// Limit of open files that the disk requests. Some programs allocate memory in proportion to the limit they inherit.
 const OPEN_FILES_MAX: u64 = 1 << 16;
 
-/// Interval between checks for [`Control::request_sync`].
-const SYNC_REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between checks for [`Control::request_sync`] and [`Control::request_power_failure`].
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Number of those checks between two writebacks of old changes.
+const WRITEBACK_PERIOD: u64 = 50;
+
+/// Interval between checks for [`Control::request_writeback`].
+const WRITEBACK_REQUEST_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Exit code of a process whose disk has failed.
 const FAILED: i32 = 125;
@@ -90,7 +97,7 @@ impl Mounted {
         let _ = rlimit::increase_nofile_limit(OPEN_FILES_MAX);
         // Through its descriptor, the directory stays reachable under the mount.
         let below = File::open(data).map_err(unmounted)?.into_raw_fd();
-        let disk = Disk::new(PathBuf::from(format!("/proc/self/fd/{below}")), control.clone());
+        let disk = Disk::new(PathBuf::from(format!("/proc/self/fd/{below}")), control.clone()).map_err(unmounted)?;
         let mut config = Config::default();
         config.acl = SessionACL::All;
         config.mount_options = vec![
@@ -103,10 +110,17 @@ impl Mounted {
             Ok(()) => fail("the disk was unmounted"),
             Err(error) => fail(format_args!("the disk stopped serving requests: {error}")),
         });
+        if disk.is_paced() {
+            let (data, control) = (data.to_owned(), control.clone());
+            thread::spawn(move || serve_writebacks(&data, &control));
+        }
         let served = disk.clone();
         thread::spawn(move || {
-            loop {
-                thread::sleep(SYNC_REQUEST_INTERVAL);
+            for round in 1_u64.. {
+                thread::sleep(REQUEST_INTERVAL);
+                if let Err(error) = served.tick(round % WRITEBACK_PERIOD == 0) {
+                    fail(format_args!("cannot write old changes back: {error}"));
+                }
                 if control.is_sync_pending() {
                     match served.sync_all() {
                         Ok(()) => control.remove(SYNC_REQUEST),
@@ -124,6 +138,23 @@ impl Mounted {
     /// Returns an error if the underlying directory cannot be written.
     pub fn sync_all(&self) -> io::Result<()> {
         self.0.sync_all()
+    }
+}
+
+/// Makes the kernel send the dirty pages of mapped files whenever [`Control::request_writeback`] asks for it.
+fn serve_writebacks(data: &Path, control: &Control) {
+    loop {
+        thread::sleep(WRITEBACK_REQUEST_INTERVAL);
+        if control.is_writeback_pending() {
+            // Another process calls syncfs(2). A thread of this one could not be killed while it waits for the disk.
+            // The call itself fails after a failed sync, which does not matter here.
+            let mut sync = Command::new("sync");
+            sync.arg("-f").arg(data).stdin(Stdio::null()).stderr(Stdio::null());
+            if let Err(error) = sync.status() {
+                fail(format_args!("cannot run `sync`: {error}"));
+            }
+            control.remove(WRITEBACK_REQUEST);
+        }
     }
 }
 

@@ -1,20 +1,10 @@
-//! Name changes that a power failure may still revert.
-//!
-//! The model is the journal of ext4: name changes become durable in order, at the next sync of any file or directory, or
-//! after five seconds. POSIX promises less, so a program that is correct on any Linux file system is correct here.
+//! The means to revert the name changes that a power failure loses.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-
-/// Age at which a change is durable without a sync.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Number of changes that are kept. Older ones are durable.
-const CHANGES_MAX: usize = 256;
 
 /// A name change, with paths in the underlying directory.
 #[derive(Debug)]
@@ -30,34 +20,26 @@ pub(crate) enum NameChange {
 
 /// The name changes that are not durable yet, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Journal(VecDeque<(Instant, NameChange)>);
+pub(crate) struct Journal(VecDeque<NameChange>);
 
 impl Journal {
-    /// Adds a change. `None` stands for one that cannot be reverted, which makes all earlier ones durable.
-    pub(crate) fn record(&mut self, change: Option<NameChange>) {
-        let Some(change) = change else {
-            return self.commit();
-        };
-        if self.0.len() == CHANGES_MAX {
-            self.0.pop_front();
-        }
-        self.0.push_back((Instant::now(), change));
+    pub(crate) fn push(&mut self, change: NameChange) {
+        self.0.push_back(change);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
     }
 
-    /// Makes all changes durable.
-    pub(crate) fn commit(&mut self) {
-        self.0.clear();
+    /// Forgets all changes but the newest `count`.
+    pub(crate) fn keep_newest(&mut self, count: usize) {
+        self.0.drain(..self.0.len().saturating_sub(count));
     }
 
-    /// Reverts the changes that are not durable, newest first, and returns their number. After every step the
-    /// directory is in a state that a power failure could leave, so the process may be killed at any time.
-    pub(crate) fn revert(&mut self) -> io::Result<usize> {
-        let mut count = 0;
-        while let Some((_, change)) = self.0.pop_back().filter(|(at, _)| at.elapsed() < COMMIT_INTERVAL) {
+    /// Reverts the newest `count` changes. After every step the directory is in a state that a power failure could
+    /// leave, so the process may be killed at any time.
+    pub(crate) fn revert(&mut self, count: usize) -> io::Result<()> {
+        for change in self.0.drain(..).rev().take(count) {
             match change {
                 NameChange::Created(path) => fs::remove_file(path)?,
                 NameChange::Deleted(path, file) => restore(&path, &file, || Ok(()))?,
@@ -66,9 +48,8 @@ impl Journal {
                     None => fs::rename(to, from)?,
                 },
             }
-            count += 1;
         }
-        Ok(count)
+        Ok(())
     }
 }
 

@@ -6,8 +6,10 @@
 //! failure. A program that exits on its own loses nothing, because its machine keeps running.
 //!
 //! [`Control`] sets faults and traps from outside. A [`Trap`] holds a file operation, so that the program can be killed
-//! at exactly that point. Only such a kill tears a write or reverts unsynced name changes; any other kill keeps all
-//! names.
+//! at exactly that point. If the disk is told of a kill, at a trap or by [`Control::request_power_failure`], it leaves a
+//! state of the [`model`]. Any other kill loses all unsynced data and keeps all names.
+//!
+//! For crash tests, the disk loses nothing and [records](Control::start_recording) its operations for that model.
 //!
 //! The mount is invisible outside its namespace and ends with it. It needs no root where users may create namespaces
 //! and open `/dev/fuse`.
@@ -25,7 +27,10 @@ mod control;
 mod faults;
 mod host;
 mod journal;
+pub mod model;
 mod nodes;
+mod power;
+mod recording;
 mod serve;
 mod state;
 mod traps;
@@ -33,4 +38,5 @@ mod traps;
 pub use control::Control;
 pub use faults::{Counts, Faults};
 pub use host::{DiskError, Mounted, run};
+pub use recording::{FileOperation, RecordingSettings};
 pub use traps::{Held, Matcher, Trap};

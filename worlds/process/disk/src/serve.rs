@@ -20,6 +20,7 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
 use crate::control::Control;
+use crate::recording::Action;
 use crate::state::{DiskState, Listing, NewAttributes, errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
@@ -34,11 +35,23 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn new(root: PathBuf, control: Control) -> Self {
-        Self {
-            state: Arc::new(Mutex::new(DiskState::new(root, control))),
+    pub(crate) fn new(root: PathBuf, control: Control) -> io::Result<Self> {
+        Ok(Self {
+            state: Arc::new(Mutex::new(DiskState::new(root, control)?)),
             listings: Arc::default(),
-        }
+        })
+    }
+
+    /// Returns true if it makes a paced recording.
+    pub(crate) fn is_paced(&self) -> bool {
+        self.lock().is_paced()
+    }
+
+    /// Serves a request for a power failure, and with `writes_back` makes old changes durable.
+    pub(crate) fn tick(&self, writes_back: bool) -> io::Result<()> {
+        let mut state = self.lock();
+        state.serve_power_request();
+        if writes_back { state.write_back() } else { Ok(()) }
     }
 
     /// Makes everything durable.
@@ -276,6 +289,11 @@ impl Filesystem for Disk {
         // A kill stops the program's own writes, but not the writeback of pages that it has already changed.
         if written == Err(Errno::EINTR) && origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
             written = self.lock().write(number, offset, bytes);
+        }
+        if written.is_ok() {
+            let is_mapped = origin.contains(WriteFlags::FUSE_WRITE_CACHE);
+            self.lock()
+                .record_on(number, Action::Write { offset, is_mapped }, bytes);
         }
         let reply = move |result| answer!(reply, result, () => reply.written(length));
         // The kernel follows a write with `O_DSYNC` by a sync, unless it is direct and asynchronous.

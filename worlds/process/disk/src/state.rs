@@ -14,15 +14,20 @@ use nix::libc::{EDQUOT, EIO, EMFILE, ENFILE, ENOMEM, ENOSPC};
 use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use crate::control::Control;
+use crate::control::{Control, POWER_FAILURE};
 use crate::faults::FaultInjector;
-use crate::journal::{Journal, NameChange};
+use crate::journal::NameChange;
 use crate::nodes::{InodeTable, OpenFile};
-use crate::traps::Traps;
+use crate::power::{Moment, VolatileState};
+use crate::recording::{Action, Attributes, FileKind, OperationLog};
+use crate::traps::{Traps, wait_for_kill};
 
 /// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
 /// do.
 const UNSYNCED_BYTES_MAX: u64 = 512 << 20;
+
+/// Duration of a sync in a paced recording.
+const PACED_SYNC: Duration = Duration::from_millis(1);
 
 /// The entries of a directory.
 pub(crate) type Listing = Vec<(INodeNo, FileType, OsString)>;
@@ -44,22 +49,20 @@ pub(crate) struct DiskState {
     pub(crate) nodes: InodeTable,
     pub(crate) injector: FaultInjector,
     traps: Traps,
-    journal: Journal,
+    /// It stays empty if every change is durable at once.
+    volatile: VolatileState,
+    control: Control,
+    log: Option<OperationLog>,
     /// True if every change is durable at once.
     is_write_through: bool,
 }
 
 /// Crash points.
 impl DiskState {
-    /// Passes the point before an operation. A power failure there reverts the name changes that are not durable.
+    /// Passes the point before an operation.
     fn before(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
-        let revert = || match self.journal.revert() {
-            Ok(0) => String::new(),
-            Ok(1) => "1 unsynced name change was reverted".to_owned(),
-            Ok(count) => format!("{count} unsynced name changes were reverted"),
-            Err(error) => format!("some unsynced name changes were reverted ({error})"),
-        };
-        self.traps.pass(&format!("before {operation}"), paths, revert);
+        self.serve_power_request();
+        self.pass(&format!("before {operation}"), paths, Moment::BeforeOperation);
         if self.traps.is_killed() {
             Err(Errno::EINTR)
         } else {
@@ -67,9 +70,59 @@ impl DiskState {
         }
     }
 
-    /// Passes the point after an operation, before its response. A power failure there keeps all name changes.
+    /// Passes the point after an operation, before its response.
     fn after(&mut self, operation: &str, paths: &[&Path]) {
-        self.traps.pass(&format!("after {operation}"), paths, String::new);
+        let moment = if operation == "write" {
+            Moment::DuringWrite
+        } else {
+            Moment::AfterOperation
+        };
+        self.pass(&format!("after {operation}"), paths, moment);
+    }
+
+    fn pass(&mut self, point: &str, paths: &[&Path], moment: Moment) {
+        let cut_power = |point: &str| self.volatile.cut_power(&mut self.nodes, moment, point);
+        self.traps.pass(point, paths, cut_power);
+    }
+
+    /// Simulates a power failure if [`Control::request_power_failure`] has asked for one. It then never returns.
+    pub(crate) fn serve_power_request(&mut self) {
+        if !self.is_write_through && self.control.is_power_failure_requested() {
+            let loss = self.volatile.cut_power(&mut self.nodes, Moment::AfterOperation, "kill");
+            self.control.publish(POWER_FAILURE, &loss);
+            wait_for_kill();
+        }
+    }
+
+    /// Makes old changes durable.
+    pub(crate) fn write_back(&mut self) -> io::Result<()> {
+        self.volatile.write_back(&mut self.nodes)
+    }
+
+    fn change_names(&mut self, removed: Option<&Path>, added: Option<&Path>, revert: Option<NameChange>) {
+        if !self.is_write_through {
+            self.volatile.change_names(removed, added, revert);
+        }
+    }
+
+    /// Adds an operation to the recording, if there is one.
+    fn record(&mut self, path: &Path, action: Action, data: &[u8]) {
+        if let Some(Err(error)) = self.log.as_mut().map(|log| log.append(path, action, data)) {
+            crate::host::fail(format_args!("cannot record a file operation: {error}"));
+        }
+    }
+
+    /// Like [`DiskState::record`]. What happens to a deleted file cannot show after a crash, and is left out.
+    pub(crate) fn record_on(&mut self, number: INodeNo, action: Action, data: &[u8]) {
+        if self.log.is_some()
+            && let Ok(path) = self.nodes.path(number).map(Path::to_owned)
+        {
+            self.record(&path, action, data);
+        }
+    }
+
+    pub(crate) fn is_paced(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.settings.is_paced)
     }
 
     /// Returns the path by which traps know a file.
@@ -80,14 +133,17 @@ impl DiskState {
 
 /// Contents.
 impl DiskState {
-    pub(crate) fn new(root: PathBuf, control: Control) -> Self {
-        Self {
+    pub(crate) fn new(root: PathBuf, control: Control) -> io::Result<Self> {
+        control.remove(POWER_FAILURE);
+        Ok(Self {
+            log: OperationLog::open(&control)?,
             nodes: InodeTable::new(root),
             injector: FaultInjector::new(control.clone()),
             is_write_through: control.keeps_all_writes(),
-            traps: Traps::new(control),
-            journal: Journal::default(),
-        }
+            traps: Traps::new(control.clone()),
+            volatile: VolatileState::new(control.clone()),
+            control,
+        })
     }
 
     pub(crate) fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
@@ -103,18 +159,16 @@ impl DiskState {
         let open = self.nodes.file(number)?;
         self.injector
             .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
+        let old_length = open.contents.length();
         open.contents.write(&open.file, offset, bytes).map_err(errno)?;
         open.modified = Some(SystemTime::now());
         if self.is_write_through || open.contents.bytes() >= UNSYNCED_BYTES_MAX {
             open.sync().map_err(errno)?;
+            self.volatile.sync(number);
+        } else {
+            self.volatile.write(number, &name, range, old_length);
         }
-        self.traps.pass("after write", &[&name], || {
-            match open.contents.tear(&open.file, range) {
-                Ok(kept) if kept == bytes.len() as u64 => "the write reached the disk".to_owned(),
-                Ok(kept) => format!("the write was torn after {kept} of {} bytes", bytes.len()),
-                Err(error) => format!("the write was torn ({error})"),
-            }
-        });
+        self.after("write", &[&name]);
         Ok(())
     }
 
@@ -126,10 +180,14 @@ impl DiskState {
         // A file can be truncated by path, without being open.
         self.nodes.open(number).map_err(errno)?;
         let open = self.nodes.file(number)?;
+        if !self.is_write_through {
+            self.volatile.resize(number, &name, length, open.contents.length());
+        }
         open.contents.set_length(length);
         open.modified = Some(SystemTime::now());
         let kept = if self.is_write_through { open.sync() } else { Ok(()) };
         self.nodes.close(number);
+        self.record_on(number, Action::Resize(length), &[]);
         self.after("truncate", &[&name]);
         kept.map_err(errno)
     }
@@ -140,7 +198,9 @@ impl DiskState {
         if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
             return Err(Errno::EOPNOTSUPP);
         }
+        let name = self.name(number);
         let OpenFile { file, contents, .. } = self.nodes.file(number)?;
+        let old_length = contents.length();
         let range = offset..offset.saturating_add(length);
         let frees = mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE);
         self.injector
@@ -148,11 +208,24 @@ impl DiskState {
         if mode.intersects(zeroing) {
             contents.zero(file, range.clone()).map_err(errno)?;
         }
-        if range.end > contents.length() && !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) {
+        let grows = range.end > contents.length() && !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+        if grows {
             contents.set_length(range.end);
         }
         if self.is_write_through {
             contents.sync(file).map_err(errno)?;
+        } else {
+            let zeroed = range.start..range.end.min(old_length);
+            if mode.intersects(zeroing) {
+                self.volatile.write(number, &name, zeroed, old_length);
+            }
+            self.volatile.resize(number, &name, contents.length(), old_length);
+        }
+        if mode.intersects(zeroing) {
+            self.record_on(number, Action::Zero(range.clone()), &[]);
+        }
+        if grows {
+            self.record_on(number, Action::Resize(range.end), &[]);
         }
         Ok(())
     }
@@ -161,17 +234,32 @@ impl DiskState {
     pub(crate) fn begin_sync(&mut self, number: INodeNo) -> Result<Duration, Errno> {
         let name = self.name(number);
         self.before("sync", &[&name])?;
+        let is_file = self.nodes.file(number).is_ok();
+        if self.log.as_mut().is_some_and(|log| is_file && log.fails_sync(&name)) {
+            self.record_on(number, Action::FailedSync, &[]);
+            return Err(Errno::EIO);
+        }
+        if self.is_paced() {
+            return Ok(PACED_SYNC);
+        }
         let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
-        let has_work = is_changed || !self.journal.is_empty() && !self.is_write_through;
-        self.injector.on_sync(has_work).map_err(|()| Errno::EIO)
+        let has_work = is_changed || self.volatile.has_name_changes();
+        self.injector.on_sync(has_work).map_err(|()| {
+            if let Ok(open) = self.nodes.file(number) {
+                open.contents.drop_pages();
+                self.volatile.fail_sync(number, open.contents.length());
+            }
+            Errno::EIO
+        })
     }
 
     /// Makes the contents of a file and all name changes durable.
     pub(crate) fn finish_sync(&mut self, number: INodeNo) -> Result<(), Errno> {
-        self.journal.commit();
+        self.volatile.sync(number);
         if let Ok(open) = self.nodes.file(number) {
             open.sync().map_err(errno)?;
         }
+        self.record_on(number, Action::Sync, &[]);
         let name = self.name(number);
         self.after("sync", &[&name]);
         Ok(())
@@ -179,9 +267,10 @@ impl DiskState {
 
     /// Makes everything durable.
     pub(crate) fn sync_all(&mut self) -> io::Result<()> {
-        self.journal.commit();
+        self.volatile.sync_all();
         let mut result = Ok(());
         for open in self.nodes.files() {
+            open.contents.recover_pages();
             result = result.and(open.sync());
         }
         result
@@ -221,6 +310,11 @@ impl DiskState {
         }
         if let Some(mode) = new.mode {
             fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(errno)?;
+        }
+        if self.log.is_some() && new.mode.or(new.user).or(new.group).is_some() {
+            let FileAttr { perm, uid, gid, .. } = self.attributes(number)?;
+            let (mode, user, group) = (perm.into(), uid, gid);
+            self.record_on(number, Action::SetAttributes(Attributes { mode, user, group }), &[]);
         }
         if new.accessed.is_some() || new.modified.is_some() {
             let spec = |time| match time {
@@ -295,8 +389,20 @@ impl DiskState {
             let mode = mode & 0o7777 | if made.is_dir() { inherited } else { 0 };
             fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(errno)?;
         }
-        self.journal
-            .record((!made.is_dir()).then_some(NameChange::Created(below)));
+        if self.log.is_some() {
+            let made = fs::symlink_metadata(&below).map_err(errno)?;
+            let number = self.nodes.number(&path, made.ino());
+            let action = match self.nodes.node(number)?.paths.iter().find(|other| **other != path) {
+                Some(original) => Action::Link(original.into()),
+                None => Action::Create(FileKind::of(&below, &made).map_err(errno)?, Attributes::of(&made)),
+            };
+            self.record(&path, action, &[]);
+        }
+        self.change_names(
+            None,
+            Some(&path),
+            (!made.is_dir()).then_some(NameChange::Created(below)),
+        );
         self.after("create", &[&path]);
         self.entry(parent, name)
     }
@@ -324,11 +430,13 @@ impl DiskState {
         self.nodes.remove(&to, target.as_ref().is_none_or(is_last_link));
         self.nodes.rename(&from, &to);
         let is_revertible = target.is_none() || replaced.is_some();
-        self.journal.record(is_revertible.then_some(NameChange::Renamed {
+        let revert = NameChange::Renamed {
             from: old,
             to: new,
             replaced,
-        }));
+        };
+        self.change_names(Some(&from), Some(&to), is_revertible.then_some(revert));
+        self.record(&to, Action::Rename(from.clone().into()), &[]);
         self.after("rename", &[&to, &from]);
         Ok(())
     }
@@ -347,15 +455,15 @@ impl DiskState {
         };
         remove(below.clone()).map_err(errno)?;
         self.nodes.remove(&path, is_last_link(&metadata));
-        self.journal
-            .record(deleted.map(|file| NameChange::Deleted(below, file)));
+        self.change_names(Some(&path), None, deleted.map(|file| NameChange::Deleted(below, file)));
+        self.record(&path, Action::Delete, &[]);
         self.after("delete", &[&path]);
         Ok(())
     }
 
-    /// Opens a file that is about to lose its name, if a power failure at a trap could bring it back.
+    /// Opens a file that is about to lose its name, if a power failure could bring it back.
     fn keep(&mut self, below: &Path, metadata: &Metadata) -> Option<File> {
-        let is_needed = metadata.is_file() && metadata.nlink() == 1 && self.traps.are_in_use();
+        let is_needed = metadata.is_file() && metadata.nlink() == 1 && !self.is_write_through;
         is_needed.then(|| File::open(below).ok()).flatten()
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use glob::{MatchOptions, Pattern};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{Control, HELD, KILLED, POINTS, TRAPS, WatchedFile};
+use crate::control::{Control, HELD, KILLED, POINTS, POWER_FAILURE, TRAPS, WatchedFile};
 
 /// Longest time for which an operation is held.
 const HOLD_MAX: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ pub struct Held {
     pub point: String,
     /// The operation with its actual path, such as `before rename 0042.snap`.
     pub operation: String,
-    /// What the power failure did besides losing unsynced data; `None` until the power is cut, and empty if nothing.
+    /// What the power failure has lost; `None` until the power is cut, and empty if nothing.
     pub damage: Option<String>,
 }
 
@@ -103,11 +103,6 @@ impl Traps {
         }
     }
 
-    /// Returns true if traps may be set in this run.
-    pub(crate) fn are_in_use(&mut self) -> bool {
-        self.traps.get().is_some()
-    }
-
     /// Returns true if the program was killed at the last point, so that the operation must not go on.
     pub(crate) fn is_killed(&self) -> bool {
         self.is_killed
@@ -115,7 +110,7 @@ impl Traps {
 
     /// Passes a point, and blocks while a trap holds it. The first of `paths` names the point, and a trap may match any
     /// of them. `cut_power` damages the disk as a power failure would, and describes what it did.
-    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce() -> String) {
+    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce(&str) -> String) {
         self.is_killed = false;
         let Some(traps) = self.traps.get() else { return };
         let path = if paths[0].as_os_str().is_empty() {
@@ -161,11 +156,10 @@ impl Traps {
                 damage: None,
             };
             if self.hold(&held) {
-                held.damage = Some(cut_power());
+                held.damage = Some(cut_power(&point));
                 self.control.publish(HELD, &held);
-                // The files no longer match what is in memory, so the program must not continue.
-                thread::sleep(HOLD_MAX * 6);
-                std::process::abort();
+                self.control.publish(POWER_FAILURE, &held.damage);
+                wait_for_kill();
             }
         }
     }
@@ -183,7 +177,7 @@ impl Traps {
                 return false;
             }
             match self.traps.get().into_iter().flatten().find(|trap| trap.id == held.trap) {
-                Some(trap) if trap.cuts_power => return true,
+                Some(trap) if trap.cuts_power || self.control.is_power_failure_requested() => return true,
                 Some(_) => thread::sleep(HOLD_INTERVAL),
                 None => break,
             }
@@ -191,6 +185,12 @@ impl Traps {
         self.control.remove(HELD);
         false
     }
+}
+
+/// Stops the disk after a power failure. The files no longer match what is in memory, so the program must not continue.
+pub(crate) fn wait_for_kill() -> ! {
+    thread::sleep(HOLD_MAX * 6);
+    std::process::abort();
 }
 
 fn matches(glob: &str, path: &Path) -> bool {
@@ -204,7 +204,7 @@ fn matches(glob: &str, path: &Path) -> bool {
 }
 
 /// Returns a glob for the files that are like `path`: numbers, ids and random parts of names become `*`.
-fn kind_of(path: &str) -> String {
+pub(crate) fn kind_of(path: &str) -> String {
     let is_word = |c: char| c.is_ascii_alphanumeric();
     let mut kind = String::new();
     for part in path.split_inclusive(|c| !is_word(c)) {

@@ -9,6 +9,7 @@ use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::active::{ActiveFault, ActiveFaults};
+use super::node::NodeProcess;
 use super::supervisor::Supervisor;
 use super::wait_until;
 use crate::helper;
@@ -18,6 +19,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit for making a whole disk durable.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for a disk to simulate a power failure. It usually takes 10 ms.
+const POWER_FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Normal settings, like those of many servers: on a faster disk a kill seldom interrupts a sync.
 pub(super) const HEALTHY: Faults = Faults {
@@ -49,6 +53,34 @@ pub(super) async fn sync_disk(control: &Control) -> io::Result<()> {
     match wait_until(SYNC_TIMEOUT, || !control.is_sync_pending()).await {
         true => Ok(()),
         false => Err(io::Error::new(io::ErrorKind::TimedOut, "the disk did not sync")),
+    }
+}
+
+/// Lets the volatile disks of nodes that are about to be killed simulate a power failure, and notes what each has lost. A
+/// disk that cannot respond, such as that of a paused node, loses all of its unsynced data when it is killed.
+pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
+    let layout = &supervisor.layout;
+    if !layout.config.own_disks || layout.details.hosts.is_some() {
+        return;
+    }
+    let running = supervisor.reap().select(nodes, NodeProcess::is_running);
+    let disks = running.into_iter().map(|node| (node, layout.disk_control(node)));
+    let disks: Vec<_> = disks.filter(|(_, disk)| !disk.keeps_all_writes()).collect();
+    for (node, disk) in &disks {
+        if let Err(error) = disk.request_power_failure() {
+            supervisor
+                .harness
+                .report(format_args!("cannot reach the disk of {node}: {error}"));
+        }
+    }
+    let is_done =
+        |(node, disk): &(NodeId, Control)| disk.power_failure().is_some() || !supervisor.reap().node(*node).is_up();
+    wait_until(POWER_FAILURE_TIMEOUT, || disks.iter().all(is_done)).await;
+    for (node, disk) in disks {
+        if let Some(process) = supervisor.lock().node(node).process_mut() {
+            process.power_loss = disk.power_failure().filter(|loss| !loss.is_empty());
+        }
+        disk.end_power_failure();
     }
 }
 

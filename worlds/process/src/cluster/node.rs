@@ -62,6 +62,8 @@ pub(super) struct NodeProcess {
     pub(super) is_killed: bool,
     /// True if we sent SIGTERM and start the node again once it has exited.
     pub(super) is_terminated: bool,
+    /// What its volatile disk has lost in the power failure that precedes its kill.
+    pub(super) power_loss: Option<String>,
 }
 
 impl NodeProcess {
@@ -72,6 +74,7 @@ impl NodeProcess {
             is_paused: false,
             is_killed: false,
             is_terminated: false,
+            power_loss: None,
         }
     }
 

@@ -161,6 +161,10 @@ impl Supervisor {
             || self.harness.has_failed()
             || process.is_terminated
             || process.is_killed && status.signal() == Some(Signal::SIGKILL as i32);
+        let loss = process
+            .power_loss
+            .as_ref()
+            .map_or_else(String::new, |loss| format!("; {loss}"));
         let is_expected = is_ended_by_us || node.damage.is_some();
         node.lifecycle = Lifecycle::Down {
             pid,
@@ -170,7 +174,7 @@ impl Supervisor {
         let record = |state, detail: String| self.recorder.node(id, incarnation, state, &detail);
         if is_ended_by_us {
             if !is_closed {
-                record(NodeState::Killed, status.to_string());
+                record(NodeState::Killed, format!("{status}{loss}"));
             }
         } else if node.is_leaving && status.code() == Some(0) {
             record(NodeState::Exited, format!("{status}: its member was removed"));
@@ -337,6 +341,7 @@ impl Supervisor {
 
     /// Kills those of `nodes` that are up, and returns them once they have been reaped.
     pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+        super::disks::cut_power(self, nodes).await;
         let killed = self
             .reap()
             .signal(nodes, Signal::SIGKILL, |process| process.is_killed = true)?;

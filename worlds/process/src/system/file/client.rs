@@ -19,7 +19,8 @@ use crate::system::template::{Template, Values};
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientTable {
-    /// The command that runs a client process, which speaks the client protocol on its standard input and output.
+    /// The command that runs a client process, which speaks the client protocol on its standard input and output. In a
+    /// file without nodes, a command that uses `{data}` is an embedded engine, and runs as the only node.
     pub command: Option<Spanned<Words>>,
     /// A built-in client, in place of a `command`: `"etcd"`, `"postgres"`, `"mysql"` or `"s3"`.
     pub api: Option<Spanned<String>>,

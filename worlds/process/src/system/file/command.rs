@@ -8,7 +8,7 @@ use super::error::Mistake;
 use crate::system::template::Template;
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "expected a command: a string, or a list of words")]
 #[schemars(title = "command")]
 #[non_exhaustive]

@@ -42,6 +42,8 @@ pub struct Details {
     pub timeouts: Timeouts,
     /// The commands that run once, after all nodes are ready.
     pub(crate) setup: Vec<Template>,
+    /// The command that checks the files of a stopped node in a crash test.
+    pub(crate) integrity: Option<Template>,
     /// Directories in which programs are found, after those in `PATH`.
     pub(super) path: Vec<PathBuf>,
     pub(super) requires: Requires,

@@ -88,6 +88,9 @@ pub struct Document {
     /// A command that prints the data of one node, one element or key per line, or `@client`. The outputs
     /// are compared at the end.
     holds: Option<Spanned<Words>>,
+    /// A command that exits 0 if the files in `{data}` are intact. `tribunal crash-test` runs it on each crash state,
+    /// after the node has recovered and was killed.
+    integrity: Option<Spanned<Words>>,
 
     /// The client through which workloads reach the system.
     client: Option<Spanned<ClientTable>>,
@@ -132,6 +135,9 @@ fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<d
 impl Document {
     /// Checks every key, and how the keys fit together.
     pub(super) fn check(mut self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
+        if self.node.is_none() && self.role.is_empty() && self.endpoints.is_none() && self.compose.is_none() {
+            self.node = self.client.as_mut().and_then(node::embedded);
+        }
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
         let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
         let own_faults: Vec<String> = self.fault.keys().map(|name| name.get_ref().clone()).collect();
@@ -230,6 +236,7 @@ impl Document {
             api,
             more_functions: more_functions.transpose()?.unwrap_or_default(),
             timeouts: self.timeouts.check()?,
+            integrity: self.integrity.map(command).transpose()?,
             setup: steps(self.setup, true)?,
             path: requires::directories(self.path, &folder)?,
             requires: self.requires,

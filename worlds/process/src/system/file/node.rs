@@ -10,6 +10,7 @@ use tribunal_history::FaultKind;
 
 use super::NodeCommand;
 use super::Spanned;
+use super::client::ClientTable;
 use super::command::{Words, command, probe, steps};
 use super::compose::{NEEDS_COMPOSE, ServiceNames};
 use super::error::{Mistake, unknown};
@@ -24,7 +25,7 @@ const NODES_MAX: u16 = 9;
 pub(super) const NO_CLIENTS: &str = "no node serves clients; remove a `clients = false`";
 
 /// Nodes that Tribunal starts.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("if" = {"anyOf": [{"required": ["image"]}, {"required": ["services"]}]}, "else" = {"required": ["command"]}))]
 pub(crate) struct NodeTable {
@@ -92,6 +93,33 @@ pub(super) fn has_volatile_disk<'a>(tables: impl IntoIterator<Item = &'a Spanned
     tables
         .into_iter()
         .any(|table| table.get_ref().disk == Some(Disk::Volatile))
+}
+
+/// Returns the node of an embedded engine, if the client's command opens `{data}` itself. That command then becomes the
+/// node's, and the client only connects to it.
+pub(super) fn embedded(client: &mut Spanned<ClientTable>) -> Option<Spanned<NodeTable>> {
+    let command = client.get_mut().command.as_mut()?;
+    let (span, words) = (command.span(), command.get_ref().clone().split().ok()?);
+    if !words.iter().any(|word| word.contains("{data}")) {
+        return None;
+    }
+    let program = crate::own_executable().display().to_string();
+    let relay = |role: &str| {
+        [&*program, crate::embedded::VERB, role, "{client}"]
+            .map(str::to_owned)
+            .to_vec()
+    };
+    *command.get_mut() = Words::List(relay("connect"));
+    let table = NodeTable {
+        count: Some(Spanned::new(span.clone(), 1)),
+        command: Some(Spanned::new(
+            span.clone(),
+            Words::List([relay("serve"), words].concat()),
+        )),
+        disk: Some(Disk::Volatile),
+        ..NodeTable::default()
+    };
+    Some(Spanned::new(span, table))
 }
 
 /// Checks a `[node]` table. `own_faults` has the names of the file's `[fault]` tables.

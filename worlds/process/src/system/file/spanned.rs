@@ -27,6 +27,10 @@ impl<T> Spanned<T> {
         self.0.get_ref()
     }
 
+    pub(super) fn get_mut(&mut self) -> &mut T {
+        self.0.get_mut()
+    }
+
     /// Returns the value without its position.
     pub fn into_inner(self) -> T {
         self.0.into_inner()

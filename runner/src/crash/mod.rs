@@ -1,0 +1,223 @@
+//! Crash tests: one node is started on many of the states that a power failure may leave on its disk.
+//!
+//! Each worker has a node of its own. It records a short run, builds crash states from that recording,
+//! and recovers from each. It tries only its own recordings, because programs store their paths and addresses in their
+//! files. The workers share what they have seen, so that they try different things.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `execute` | runs the node once, with a workload or a recovery |
+//! | `recording` | turns such a run into crash states and their histories |
+//! | `queue` | decides which state comes next |
+//! | `search` | the loop of a worker, and the reduction of a failing state |
+//! | `explain`, `report` | the findings, the coverage and the verdict |
+#![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
+
+mod execute;
+mod explain;
+mod queue;
+mod recording;
+mod report;
+mod search;
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use futures_util::future::BoxFuture;
+use tribunal_history::{Event, Report};
+use tribunal_reports::shell_word;
+use tribunal_world_process::Harness;
+use tribunal_world_process::disk::model::Level;
+
+use self::explain::CrashFinding;
+use self::queue::TryCounts;
+use self::recording::CrashKind;
+use crate::outcome::ExitPolicy;
+use crate::spec::RunSpec;
+use crate::threads::{blocking, cores, lock, on_threads};
+use crate::{Backend, Progress, RunConfig, RunError, Stage, Test, block_on, files};
+
+/// The directory in a run directory with the nodes of the workers.
+const WORKERS_DIR: &str = "workers";
+
+/// Interval at which the display is refreshed.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The flags of a run that `tribunal crash-test` also has.
+const OWN_FLAGS: [&str; 6] = ["system", "workload", "time-limit", "filesystem", "torn-sectors", "seed"];
+
+/// Sets what a crash test implies: one node with one client, on a volatile disk, without other faults.
+pub(crate) fn restrict_settings(config: &mut RunConfig) -> anyhow::Result<()> {
+    if !config.crash_test {
+        return Ok(());
+    }
+    let is_none = |name: &String| name == "none";
+    ensure!(
+        config.nodes.is_none_or(|nodes| nodes == 1)
+            && config.concurrency.is_none_or(|clients| clients.resolve(1) == 1)
+            && config.nemesis.iter().chain(&config.trigger).all(is_none)
+            && config.lie.is_none(),
+        "a crash test has one node, one client and no other faults; remove --nodes, --concurrency, --nemesis, \
+         --trigger and --lie"
+    );
+    (config.nodes, config.concurrency) = (Some(1), crate::settings::values::per_node("1").ok());
+    (config.nemesis, config.trigger) = (Some("none".to_owned()), vec!["none".to_owned()]);
+    (config.disk, config.network) = (Some("volatile".to_owned()), "proxy".parse().ok());
+    // A single node need not wait for others before it elects itself.
+    config.heartbeat_interval.get_or_insert(Duration::from_millis(10));
+    config.election_timeout.get_or_insert(Duration::from_millis(50));
+    Ok(())
+}
+
+/// Checks that the backend can run a crash test, if `spec` is one.
+pub(crate) fn adapt(backend: &Backend, spec: &mut RunSpec, requested: &RunConfig) -> anyhow::Result<()> {
+    if !spec.config.crash_test {
+        return Ok(());
+    }
+    ensure!(
+        backend.driver().single_node(spec, "".as_ref()).is_some(),
+        "a crash test needs a single node that Tribunal starts on this machine; use a system file with [node] and \
+         without `hosts`"
+    );
+    let mut flags = requested.with_seed(spec.seed).flags();
+    let defaults = RunConfig::from_words(&["--crash-test"]).flags();
+    flags.retain(|flag, value| defaults.get(flag) != Some(value));
+    let verb = match flags.keys().all(|flag| OWN_FLAGS.contains(&flag.as_str())) && flags.contains_key("system") {
+        true => "crash-test",
+        false => "run --crash-test",
+    };
+    let (program, flags) = (crate::program::program(), crate::settings::shell_flags(&flags));
+    spec.record.command = Some(format!("{program} {verb}{flags}"));
+    Ok(())
+}
+
+/// What the workers of a crash test share.
+struct SharedSearch {
+    test: Test,
+    level: Level,
+    dir: PathBuf,
+    began: Instant,
+    /// The end of the search. It is set once the system is built.
+    deadline: OnceLock<Instant>,
+    /// Ends all work at once when set.
+    stop: AtomicBool,
+    /// Takes the errors of the workers.
+    harness: Harness,
+    tries: TryCounts,
+    results: Mutex<SearchResults>,
+}
+
+/// What the workers have found so far.
+#[derive(Default)]
+struct SearchResults {
+    /// The digests of the states that were tried.
+    seen: HashSet<u64>,
+    tried: BTreeMap<CrashKind, u64>,
+    failed: u64,
+    /// States whose check gave no verdict, and the reason for the last one.
+    undecided: (u64, String),
+    /// The coverage of the workload's recordings, by the kind of the operation before the crash.
+    coverage: BTreeMap<String, KindCoverage>,
+    findings: Vec<CrashFinding>,
+    /// The history of the first recording.
+    history: Vec<Event>,
+    /// The exit of the node during a workload without any fault.
+    unprovoked_exit: Option<String>,
+}
+
+#[derive(Default)]
+struct KindCoverage {
+    /// True if a worker's first recording has it. A pass must have tried all of those.
+    is_required: bool,
+    points: u64,
+    points_tried: u64,
+    /// An estimate, since it is often too large to count.
+    states: f64,
+    states_tried: u64,
+}
+
+impl SharedSearch {
+    fn is_stopped(&self) -> bool {
+        self.stop.load(Ordering::SeqCst) || self.harness.has_failed()
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_stopped() || self.deadline.get().is_some_and(|deadline| Instant::now() >= *deadline)
+    }
+}
+
+/// Runs a crash test, and writes its report.
+pub(crate) async fn run(
+    test: &Test,
+    policy: &ExitPolicy,
+    progress: &dyn Progress,
+    mut interrupt: BoxFuture<'static, ()>,
+) -> Result<(Report, PathBuf), RunError> {
+    let (dir, _, digests) = files::begin(test)?;
+    let is_ext4 = test.spec.config.filesystem.as_deref() == Some("ext4");
+    let shared = Arc::new(SharedSearch {
+        test: test.clone(),
+        level: if is_ext4 { Level::Ext4 } else { Level::Posix },
+        dir: dir.path().to_owned(),
+        began: Instant::now(),
+        deadline: OnceLock::new(),
+        stop: AtomicBool::new(false),
+        harness: Harness::default(),
+        tries: TryCounts::default(),
+        results: Mutex::default(),
+    });
+    let mut workers = std::pin::pin!(blocking({
+        let (shared, numbers) = (Arc::clone(&shared), AtomicUsize::new(0));
+        move || {
+            // A worker waits for its node for about a third of the time.
+            on_threads(cores() * 3 / 2, || {
+                let work = search::work(&shared, numbers.fetch_add(1, Ordering::SeqCst));
+                if let Err(error) = block_on(shared.harness.scope(work)) {
+                    shared.harness.report(error);
+                }
+            })
+        }
+    }));
+    let (mut is_interrupted, mut announced) = (false, 0);
+    let ended = loop {
+        tokio::select! {
+            ended = &mut workers => break ended,
+            () = &mut interrupt, if !is_interrupted => is_interrupted = true,
+            () = tokio::time::sleep(TICK) => {}
+        }
+        shared.stop.fetch_or(is_interrupted, Ordering::SeqCst);
+        let results = lock(&shared.results);
+        for finding in &results.findings[announced..] {
+            progress.notice(&format!("VIOLATED: {}", finding.headline));
+        }
+        announced = results.findings.len();
+        let left = shared
+            .deadline
+            .get()
+            .map(|end| end.saturating_duration_since(Instant::now()));
+        let elapsed = left.map_or(Duration::ZERO, |left| test.spec.time_limit.saturating_sub(left));
+        progress.crash_states(elapsed, results.tried.values().sum(), results.failed);
+    };
+    if let Err(error) = ended {
+        shared
+            .harness
+            .report(format_args!("a worker of the crash test failed: {error}"));
+    }
+    progress.stage(Stage::Report);
+    digests.end()?;
+    let results = std::mem::take(&mut *lock(&shared.results));
+    // The logs explain a node that did not start or has exited.
+    if !shared.harness.has_failed() && results.unprovoked_exit.is_none() {
+        let workers = dir.path().join(WORKERS_DIR);
+        if let Err(error) = std::fs::remove_dir_all(&workers) {
+            let path = shell_word(&workers.to_string_lossy());
+            progress.notice(&format!("cannot remove {path}: {error}"));
+        }
+    }
+    let report = report::write(&shared, results, &dir, policy, is_interrupted)?;
+    Ok((report, dir.path().to_owned()))
+}

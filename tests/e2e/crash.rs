@@ -1,0 +1,155 @@
+//! `tribunal crash-test`, on small embedded stores that each have one classic crash bug.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tribunal::world::process::try_own_disks;
+use tribunal_history::{Record as _, Report};
+
+use crate::support;
+
+/// Each store, with words from the finding of its bug.
+const STORES: [(&str, &str); 15] = [
+    ("rename-without-sync", "write to new"),
+    ("dir-after-rename", "No sync of the data directory"),
+    ("commit-before-data", "db"),
+    ("torn-overwrite", "write to snapshot"),
+    ("truncate-large", "snapshot"),
+    ("truncate-small", "snapshot"),
+    ("log-deleted-early", "lost"),
+    ("recovery-not-repeatable", "restart"),
+    ("mmap-without-sync", "write to db"),
+    (
+        "commit-in-log",
+        "reached the disk. No sync of log separates them. This can happen on ext4",
+    ),
+    ("commit-in-header", "No sync of db separates them"),
+    ("append-garbage", "extended the file, but left"),
+    ("sync-retry", "A sync of log failed"),
+    (
+        "dir-after-create",
+        "the creation of log was lost. No sync of the data directory follows it. POSIX allows",
+    ),
+    ("recovery-without-sync", "only data that a read returned after the kill"),
+];
+
+/// Returns a directory with the stores, or `None` if this machine cannot run them.
+fn stores() -> Option<TempDir> {
+    if let Err(reason) = try_own_disks(Path::new(support::program())) {
+        support::skip(reason);
+        return None;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    // The wrapper of a version manager would take most of the time of each state.
+    let python = Command::new("python3")
+        .args(["-c", "import sys; print(sys.executable)"])
+        .output();
+    let python = format!("'{}'", String::from_utf8_lossy(&python.expect("Python").stdout).trim());
+    let file = include_str!("crash/stores.toml").replace("python3", &python);
+    fs::write(directory.path().join("stores.toml"), file).expect("written");
+    fs::write(directory.path().join("stores.py"), include_str!("crash/stores.py")).expect("written");
+    Some(directory)
+}
+
+/// Runs Tribunal, and returns its exit code and its output.
+fn tribunal(directory: &TempDir, line: &str) -> (i32, String) {
+    let mut command = Command::new(support::program());
+    let output = command
+        .args(line.split(' '))
+        .current_dir(directory)
+        .output()
+        .expect("it runs");
+    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    (output.status.code().expect("an exit code"), text.concat())
+}
+
+/// Searches until the first finding. Only a bug that is out of reach takes the whole time.
+fn assert_found(directory: &TempDir, system: &str, words: &str) {
+    let line = format!("crash-test --system {system} --seed 1 --fail-fast --time-limit 2m");
+    let (code, output) = tribunal(directory, &line);
+    assert!(code == 1 && output.contains(words), "{system}: {output}");
+}
+
+/// Gives the test more time for as long as it has covered too little.
+fn assert_passes(directory: &TempDir, flags: &str) {
+    let attempt = |ms| tribunal(directory, &format!("crash-test --seed 1 --time-limit {ms}ms {flags}"));
+    let attempts = [700, 2_000, 8_000, 30_000].into_iter().map(attempt);
+    let (code, output) = attempts
+        .into_iter()
+        .find(|(code, _)| *code != 3)
+        .expect("enough coverage");
+    assert!(code == 0 && output.contains("crash points"), "{flags}: {output}");
+}
+
+#[test]
+fn every_class_of_bug_is_found_and_explained() {
+    let Some(directory) = stores() else { return };
+    for (store, words) in STORES {
+        assert_found(&directory, &format!("stores.toml:store={store}"), words);
+    }
+}
+
+/// The states of `ext4` are among those of `posix`, as a test of the model shows.
+#[test]
+fn the_corrected_stores_pass() {
+    let Some(directory) = stores() else { return };
+    for (store, _) in STORES {
+        assert_passes(&directory, &format!("--system stores.toml:store={store},bug=off"));
+    }
+    assert_passes(
+        &directory,
+        "--system stores.toml:store=dir-after-create --filesystem ext4",
+    );
+}
+
+#[test]
+fn a_finding_keeps_its_files_and_can_be_repeated() {
+    let Some(directory) = stores() else { return };
+    assert_found(&directory, "stores.toml:store=commit-in-log", "repeat:");
+    let run = directory.path().join("runs/crash-test/latest");
+    let log = fs::read(run.join("findings/1/data/log")).expect("the state");
+    assert!(log.ends_with(b"commit") && log[log.len() - 22..][..16] == [0; 16]);
+    assert!(
+        fs::read_to_string(run.join("report.html"))
+            .expect("the page")
+            .contains("<td class=\"lost\">✗ write 4096")
+    );
+    assert!(!run.join("workers").exists());
+    let report = Report::load(&run.join("report.json")).expect("the report");
+    assert!(
+        report.commands[0].contains(" crash-test --seed 1 --system"),
+        "{:?}",
+        report.commands
+    );
+    let (code, output) = tribunal(
+        &directory,
+        "run --from runs/crash-test/latest --system stores.toml:store=commit-in-log --fail-fast",
+    );
+    assert!(code == 1 && output.contains("No sync of log"), "{output}");
+}
+
+#[test]
+fn a_flood_a_hang_and_a_failed_integrity_check_are_findings() {
+    let Some(directory) = stores() else { return };
+    assert_found(&directory, "stores.toml:store=flood", "the node floods its output");
+    let file = fs::read_to_string(directory.path().join("stores.toml")).expect("read");
+    fs::write(directory.path().join("short.toml"), file.replace("10s", "3s")).expect("written");
+    assert_found(&directory, "short.toml:store=hang", "the node does not start");
+    let check = "integrity = \"sh -c 'test $(wc -c < {data}/log) -lt 20'\"\n";
+    fs::write(directory.path().join("checked.toml"), check.to_owned() + &file).expect("written");
+    assert_found(&directory, "checked.toml", "the integrity check fails");
+}
+
+#[test]
+fn the_embedded_toy_passes_until_a_sync_is_removed() {
+    let Some(directory) = stores() else { return };
+    assert_eq!(tribunal(&directory, "init toy --embedded").0, 0);
+    assert_passes(&directory, "--system toy/store.toml");
+    let path = directory.path().join("toy/engine.py");
+    let source = fs::read_to_string(&path).expect("read");
+    fs::write(path, source.replace("os.fsync(os.open(directory, os.O_RDONLY))", "")).expect("written");
+    assert_found(&directory, "toy/store.toml", "the creation of log was lost");
+}

@@ -1,0 +1,164 @@
+//! Describes changes and losses in words.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+
+use super::unsynced::{Change, Effect, Fate, Loss, Unsynced};
+use crate::traps::kind_of;
+
+/// Number of lost changes that a description names.
+const NAMED_MAX: usize = 3;
+
+impl Change {
+    fn verb(&self) -> &'static str {
+        match &self.effect {
+            Effect::Names { removed: None, .. } => "creation",
+            Effect::Names { added: None, .. } => "deletion",
+            Effect::Names { .. } => "rename",
+            Effect::Resize { is_shrink: true, .. } => "truncation",
+            Effect::Resize { .. } => "extension",
+            Effect::Write { .. } => "write",
+        }
+    }
+
+    /// Returns a name that is the same for similar changes, such as `append *.log`.
+    pub(super) fn kind(&self) -> String {
+        let verb = match &self.effect {
+            _ if self.is_dropped => "dropped page",
+            Effect::Write { range, old_length, .. } if range.end > *old_length => "append",
+            Effect::Write { range, .. } if range.start == 0 => "header",
+            _ => self.verb(),
+        };
+        format!("{verb} {}", kind_of(&self.label.path.to_string_lossy()))
+    }
+
+    /// Returns a noun phrase without its article.
+    fn phrase(&self) -> String {
+        let (verb, path) = (self.verb(), self.label.path.display());
+        match (&self.effect, &self.label.from) {
+            (Effect::Write { range, .. }, _) => {
+                format!(
+                    "write to {path} (offset {}, {} bytes)",
+                    range.start,
+                    range.end - range.start
+                )
+            }
+            (Effect::Resize { length, .. }, _) => format!("{verb} of {path} to {length} bytes"),
+            (_, Some(from)) => format!("{verb} of {} to {path}", from.display()),
+            _ => format!("{verb} of {path}"),
+        }
+    }
+
+    /// Returns the predicate of a sentence about the change.
+    fn outcome(&self, fate: &Fate) -> String {
+        let Effect::Write { range, old_length, .. } = &self.effect else {
+            return "was lost".to_owned();
+        };
+        let size = range.end - range.start;
+        let within = |bytes: &Range<u64>| bytes.end.min(range.end).saturating_sub(bytes.start.max(range.start));
+        match fate {
+            Fate::Lost => "was lost".to_owned(),
+            Fate::Cut(at) => format!("was torn after {} of {size} bytes", at.saturating_sub(range.start)),
+            Fate::Garbage(at) => format!(
+                "extended the file, but left garbage from offset {} on",
+                at.max(old_length).max(&range.start)
+            ),
+            Fate::Holes(holes) => {
+                let missing: u64 = holes.iter().map(within).sum();
+                let first = holes.first().map_or(0, |hole| hole.start).max(range.start);
+                match missing == size && range.end > *old_length {
+                    true => "extended the file, but left zeros in place of its data".to_owned(),
+                    false => format!("was torn and lacks {missing} bytes, the first at offset {first}"),
+                }
+            }
+        }
+    }
+}
+
+impl Unsynced {
+    /// Lists what a loss discards, as a clause that starts in lower case. It is empty if nothing is lost.
+    pub fn describe(&self, loss: &Loss) -> String {
+        let mut lost: Vec<_> = loss.iter().map(|(index, fate)| (&self.changes[*index], fate)).collect();
+        // Partial writes and names are rarer than lost writes, and say more.
+        lost.sort_by_key(|(change, fate)| (**fate == Fate::Lost, change.is_write()));
+        let named = lost.iter().take(NAMED_MAX);
+        let mut clauses: Vec<String> = named
+            .map(|(change, fate)| format!("the {} {}", change.phrase(), change.outcome(fate)))
+            .collect();
+        if let Some(rest @ [_, ..]) = lost.get(NAMED_MAX..) {
+            let paths: BTreeSet<_> = rest
+                .iter()
+                .map(|(change, _)| change.label.path.to_string_lossy())
+                .collect();
+            let others = if paths.len() > NAMED_MAX {
+                " and other files"
+            } else {
+                ""
+            };
+            let paths = Vec::from_iter(paths.into_iter().take(NAMED_MAX)).join(", ");
+            let changes = if rest.len() == 1 { "change" } else { "changes" };
+            let were = if rest.len() == 1 { "was" } else { "were" };
+            clauses.push(format!("{} more {changes} to {paths}{others} {were} lost", rest.len()));
+        }
+        match clauses.split_last() {
+            Some((last, first @ [_, ..])) => format!("{}, and {last}", first.join(", ")),
+            _ => clauses.concat(),
+        }
+    }
+
+    /// Says in a sentence or two why the changes of a loss were not safe. It is empty if nothing is lost.
+    pub fn missing_sync(&self, loss: &Loss) -> String {
+        let Some((index, fate)) = loss.first_key_value() else {
+            return String::new();
+        };
+        let (lost, path) = (&self.changes[*index], &self.changes[*index].label.path);
+        if lost.is_dropped {
+            return format!(
+                "A sync of {} failed, so Linux marked the page clean, and later syncs skip it.",
+                path.display()
+            );
+        }
+        if *fate != Fate::Lost {
+            return "A write is not atomic until it is synced.".to_owned();
+        }
+        let synced = match path.parent().filter(|_| lost.is_name()) {
+            Some(parent) if parent == Path::new("") => "the data directory".to_owned(),
+            Some(parent) => format!("the directory {}", parent.display()),
+            None => path.display().to_string(),
+        };
+        let mut later = self.changes.iter().enumerate().skip(*index).rev();
+        // Writes to a file whose creation is lost have no effect.
+        match later.find(|(index, later)| !(loss.contains_key(index) || lost.is_name() && later.file == lost.file)) {
+            Some((_, kept)) => format!(
+                "The later {} reached the disk. No sync of {synced} separates them.",
+                kept.phrase()
+            ),
+            None => format!("No sync of {synced} follows it."),
+        }
+    }
+
+    /// Returns names for what a loss discards that are the same for similar losses.
+    pub fn cause(&self, loss: &Loss) -> BTreeSet<String> {
+        let kinds = loss.iter().map(|(index, fate)| {
+            let (change, part) = (&self.changes[*index], if *fate == Fate::Lost { "" } else { "part of " });
+            format!(
+                "{part}{} {}",
+                change.verb(),
+                kind_of(&change.label.path.to_string_lossy())
+            )
+        });
+        kinds.collect()
+    }
+
+    /// Returns the number of the operation that made each change, and what became of it if it is part of the loss.
+    pub fn outcomes(&self, loss: &Loss) -> Vec<(usize, Option<String>)> {
+        let outcomes = self.changes.iter().enumerate().map(|(index, change)| {
+            (
+                change.label.operation,
+                loss.get(&index).map(|fate| change.outcome(fate)),
+            )
+        });
+        outcomes.collect()
+    }
+}

@@ -1,0 +1,45 @@
+//! What a disk may hold after a power failure.
+//!
+//! The model is a pure function. [`DiskModel`] takes recorded file operations, and keeps the list of the changes that
+//! no sync has made durable. A [`Loss`] gives some of them a [`Fate`], and determines one crash state.
+//!
+//! | Rule | `posix` | `ext4` | Source |
+//! |---|---|---|---|
+//! | A sync of a file keeps its data and its length. | yes | yes | 1 |
+//! | A sync of a directory keeps the name changes in it. | yes | yes | 1 |
+//! | Each unsynced sector holds any of its versions, in any file. | yes | yes | 2, 3 |
+//! | A rename is atomic, and changes of one name stay in order. | yes | yes | 2 |
+//! | A failed sync marks its pages clean, so later syncs skip them. | yes | yes | 4 |
+//! | Name changes and truncations stay in order. Any sync keeps them, and so do 5 seconds. | no | yes | 2, 5 |
+//! | Data is written back after 30 seconds. | no | yes | 6 |
+//! | An append never shows garbage, or a length without its last sector. Whole new pages before that may be zeros. | no | yes | 2, 5, 7 |
+//!
+//! 1. fsync(2).
+//! 2. Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014, table 1 and section 3.
+//! 3. SQLite, "Atomic Commit In SQLite", section 2. It also allows tears within a sector, which are an option here.
+//! 4. Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020, section 3.
+//! 5. ext4(5), the options `data=ordered` and `commit`.
+//! 6. Linux, `Documentation/admin-guide/sysctl/vm.rst`, `dirty_expire_centisecs`.
+//! 7. Linux, `fs/xfs/xfs_aops.c`: the length grows when any write at the end completes.
+//!
+//! Where the two file systems differ, or a rule depends on their version, `ext4` errs on the side of fewer states.
+
+mod choices;
+mod describe;
+mod replay;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unsynced;
+
+pub use choices::LossPattern;
+pub use replay::{DiskModel, UnknownPath};
+pub use tree::FileTree;
+pub(crate) use unsynced::{Effect, Label};
+pub use unsynced::{Fate, Level, Loss, Unsynced};
+
+/// The unit in which the kernel caches a file.
+pub(crate) const PAGE: u64 = 4096;
+
+/// The unit that a disk writes atomically.
+pub(crate) const SECTOR: u64 = 512;

@@ -1,0 +1,256 @@
+//! Replays recorded file operations, and builds crash states.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::SECTOR;
+use super::tree::{FileTree, Inode};
+use super::unsynced::{Change, Effect, Entry, Fate, FileId, Label, Loss, Unsynced};
+use crate::recording::{Action, FileOperation};
+
+/// Number of unsynced changes that are kept. Older ones count as written back, which only leaves out states.
+const CHANGES_MAX: usize = 1024;
+
+/// Number of offsets at which one write is torn within a sector.
+const TEARS_MAX: usize = 16;
+
+/// The error for an operation on a file that the model does not know.
+#[derive(Debug, thiserror::Error)]
+#[error("{} was not created through the recording disk; does a command other than the node write to {{data}}?", .0.display())]
+pub struct UnknownPath(PathBuf);
+
+/// A disk and the kernel's cache of it, after some file operations.
+#[derive(Clone, Debug)]
+pub struct DiskModel {
+    /// What is certain to be on the disk.
+    durable: FileTree,
+    /// What the program sees.
+    cached: FileTree,
+    unsynced: Unsynced,
+    operations: usize,
+    now: Duration,
+    tears_sectors: bool,
+}
+
+impl DiskModel {
+    /// Creates a disk on which `tree` is durable. With `tears_sectors`, its writes may also be torn within a sector.
+    pub fn new(tree: FileTree, tears_sectors: bool) -> Self {
+        Self {
+            cached: tree.clone(),
+            durable: tree,
+            unsynced: Unsynced::default(),
+            operations: 0,
+            now: Duration::ZERO,
+            tears_sectors,
+        }
+    }
+
+    /// Returns the changes that a power failure may lose now.
+    pub fn unsynced(&self) -> &Unsynced {
+        &self.unsynced
+    }
+
+    /// Returns the number of operations so far.
+    pub fn operations(&self) -> usize {
+        self.operations
+    }
+
+    /// Returns true if a sync of this path has data to write.
+    pub fn is_dirty(&self, path: &Path) -> bool {
+        let file = self.cached.find(path);
+        (self.unsynced.changes.iter()).any(|change| Some(change.file) == file && change.is_write())
+    }
+
+    /// Returns the contents of the disk after a power failure with this loss.
+    pub fn state(&self, loss: &Loss) -> FileTree {
+        let mut tree = self.durable.clone();
+        for (index, change) in self.unsynced.changes.iter().enumerate() {
+            persist(&mut tree, change, loss.get(&index));
+        }
+        for change in self.unsynced.changes.iter().filter(|change| change.is_write()) {
+            // Data whose length was lost is not part of the file.
+            let inode = tree.edit(change.file);
+            inode.cut(inode.length);
+        }
+        tree
+    }
+
+    /// Applies the next operation.
+    ///
+    /// # Errors
+    /// Returns an error if its file does not exist.
+    pub fn apply(&mut self, operation: &FileOperation) -> Result<(), UnknownPath> {
+        self.now += operation.delay;
+        let path = operation.path();
+        let mut label = Label {
+            operation: self.operations,
+            time: self.now,
+            path: path.to_owned(),
+            from: None,
+        };
+        let names = |removed, added| Effect::Names { removed, added };
+        match &operation.action {
+            Action::Create(kind, attributes) => {
+                let inode = Inode::new(kind.clone(), *attributes);
+                self.durable.add(inode.clone());
+                let file = self.cached.add(inode);
+                self.change(file, names(None, Some(self.entry(path)?)), label);
+            }
+            Action::Link(original) => {
+                self.change(
+                    self.find(original.as_ref())?,
+                    names(None, Some(self.entry(path)?)),
+                    label,
+                );
+            }
+            Action::Delete => self.change(self.find(path)?, names(Some(self.entry(path)?), None), label),
+            Action::Rename(from) => {
+                label.from = Some(from.into());
+                let effect = names(Some(self.entry(from.as_ref())?), Some(self.entry(path)?));
+                self.change(self.find(from.as_ref())?, effect, label);
+            }
+            Action::Write { offset, .. } => self.write(self.find(path)?, *offset, &operation.data, label),
+            Action::Zero(range) => {
+                let file = self.find(path)?;
+                for part in Vec::from_iter(self.cached.get(file).allocated(range.clone())) {
+                    let end = part.end.min(self.cached.get(file).length).max(part.start);
+                    self.write(file, part.start, &vec![0; (end - part.start) as usize], label.clone());
+                }
+            }
+            Action::Resize(length) => {
+                let (file, length) = (self.find(path)?, *length);
+                let old_length = self.cached.get(file).length;
+                if length != old_length {
+                    let is_shrink = length < old_length;
+                    self.change(file, Effect::Resize { length, is_shrink }, label);
+                }
+            }
+            Action::SetAttributes(attributes) => {
+                let file = self.find(path)?;
+                self.cached.edit(file).attributes = *attributes;
+                self.durable.edit(file).attributes = *attributes;
+            }
+            Action::Sync => {
+                for change in self.unsynced.sync(self.find(path)?) {
+                    persist(&mut self.durable, &change, None);
+                }
+            }
+            Action::FailedSync => {
+                let file = self.find(path)?;
+                let inode = self.cached.get(file);
+                self.unsynced
+                    .fail_sync(file, inode.length, |range| inode.read(range).into());
+            }
+        }
+        let excess = self.unsynced.changes.len().saturating_sub(CHANGES_MAX);
+        for change in self.unsynced.changes.drain(..excess) {
+            persist(&mut self.durable, &change, None);
+        }
+        self.unsynced.age(self.now);
+        self.operations += 1;
+        Ok(())
+    }
+
+    fn change(&mut self, file: FileId, effect: Effect, label: Label) {
+        self.unsynced.push(file, effect, label);
+        persist(
+            &mut self.cached,
+            self.unsynced.changes.last().expect("it was just added"),
+            None,
+        );
+    }
+
+    fn write(&mut self, file: FileId, offset: u64, bytes: &[u8], label: Label) {
+        if bytes.is_empty() {
+            return;
+        }
+        let (inode, range) = (self.cached.get(file), offset..offset + bytes.len() as u64);
+        let start = offset / SECTOR * SECTOR;
+        let mut sectors = inode.read(start..range.end.next_multiple_of(SECTOR).min(inode.length).max(range.end));
+        let replaced = &mut sectors[(offset - start) as usize..][..bytes.len()];
+        let tears = if self.tears_sectors {
+            tears(offset, replaced, bytes)
+        } else {
+            Vec::new()
+        };
+        replaced.copy_from_slice(bytes);
+        let effect = Effect::Write {
+            range,
+            old_length: inode.length,
+            sectors: sectors.into(),
+            tears,
+        };
+        self.change(file, effect, label);
+    }
+
+    fn find(&self, path: &Path) -> Result<FileId, UnknownPath> {
+        self.cached.find(path).ok_or_else(|| UnknownPath(path.to_owned()))
+    }
+
+    fn entry(&self, path: &Path) -> Result<Entry, UnknownPath> {
+        let directory = self.find(path.parent().unwrap_or(path))?;
+        Ok((directory, path.file_name().unwrap_or_default().to_owned()))
+    }
+}
+
+/// Returns offsets in the first sector's worth of a write that separate two of the fields that it changes.
+fn tears(offset: u64, old: &[u8], new: &[u8]) -> Vec<u64> {
+    let differs = |index: usize| old[index] != new[index];
+    let indexes = 0..new.len().min(SECTOR as usize);
+    let changed = indexes.filter(|index| differs(*index)).skip(1);
+    let starts: Vec<usize> = changed.filter(|index| !differs(index - 1) || index % 16 == 0).collect();
+    let step = starts.len().div_ceil(TEARS_MAX).max(1);
+    starts
+        .into_iter()
+        .step_by(step)
+        .map(|index| offset + index as u64)
+        .collect()
+}
+
+/// Applies the part of a change that its fate leaves.
+fn persist(tree: &mut FileTree, change: &Change, fate: Option<&Fate>) {
+    match &change.effect {
+        _ if fate == Some(&Fate::Lost) => {}
+        Effect::Names { removed, added } => {
+            if let Some((directory, name)) = removed {
+                tree.edit(*directory).entries.remove(name);
+            }
+            if let Some((directory, name)) = added {
+                tree.edit(*directory).entries.insert(name.clone(), change.file);
+            }
+        }
+        Effect::Resize { length, is_shrink } => {
+            let inode = tree.edit(change.file);
+            match is_shrink {
+                true => inode.cut(*length),
+                false => inode.length = inode.length.max(*length),
+            }
+        }
+        Effect::Write {
+            range,
+            old_length,
+            sectors,
+            ..
+        } => {
+            let (inode, start) = (tree.edit(change.file), range.start / SECTOR * SECTOR);
+            let (parts, length) = change.surviving(fate);
+            for part in parts {
+                let rest = sectors.get((part.start - start) as usize..).unwrap_or_default();
+                inode.write(part.start, &rest[..rest.len().min((part.end - part.start) as usize)]);
+            }
+            if let Some(Fate::Garbage(at)) = fate {
+                let from = range.start.max(*at).max(*old_length);
+                inode.write(from, &garbage(from..range.end));
+            }
+            inode.length = inode.length.max(length);
+        }
+    }
+}
+
+/// Returns bytes that stand for the former contents of a block.
+fn garbage(range: Range<u64>) -> Vec<u8> {
+    range
+        .map(|offset| ((offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8)
+        .collect()
+}

@@ -1,0 +1,265 @@
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::recording::{Action, Attributes, FileKind, FileOperation};
+
+const LEVELS: [Level; 2] = [Level::Posix, Level::Ext4];
+
+fn empty() -> DiskModel {
+    let directory = tempfile::tempdir().expect("a directory");
+    DiskModel::new(FileTree::load(directory.path()).expect("read"), false)
+}
+
+/// Parses `create PATH`, `mkdir PATH`, `write PATH OFFSET SIZE BYTE`, `resize PATH LENGTH`, `rename FROM TO`,
+/// `delete PATH`, `sync PATH`, `fail PATH` and `wait SECONDS`.
+fn operation(line: &str) -> FileOperation {
+    let words: Vec<&str> = line.split(' ').collect();
+    let number = |index: usize| words[index].parse::<u64>().expect("a number");
+    let attributes = Attributes {
+        mode: 0o700,
+        user: 0,
+        group: 0,
+    };
+    let (mut path, mut data, mut delay) = (words[1].trim_matches('.'), Vec::new(), Duration::ZERO);
+    let action = match words[0] {
+        "create" => Action::Create(FileKind::File, attributes),
+        "mkdir" => Action::Create(FileKind::Directory, attributes),
+        "write" => {
+            data = vec![number(4) as u8; number(3) as usize];
+            let (offset, is_mapped) = (number(2), false);
+            Action::Write { offset, is_mapped }
+        }
+        "resize" => Action::Resize(number(2)),
+        "rename" => Action::Rename(std::mem::replace(&mut path, words[2]).into()),
+        "delete" => Action::Delete,
+        "sync" => Action::Sync,
+        "fail" => Action::FailedSync,
+        _ => {
+            (path, delay) = ("", Duration::from_secs(number(1)));
+            Action::SetAttributes(attributes)
+        }
+    };
+    let mut operation = FileOperation::new(Path::new(path), action);
+    (operation.data, operation.delay) = (data, delay);
+    operation
+}
+
+fn after(script: &str) -> DiskModel {
+    let mut model = empty();
+    for line in script.split("; ") {
+        model.apply(&operation(line)).expect("a known path");
+    }
+    model
+}
+
+fn files(tree: &FileTree) -> BTreeMap<PathBuf, Vec<u8>> {
+    let read = |(path, id)| (path, tree.get(id).read(0..tree.get(id).length));
+    tree.files().into_iter().map(read).collect()
+}
+
+fn losses(model: &DiskModel, level: Level) -> Vec<Loss> {
+    let patterns = model
+        .unsynced()
+        .patterns(level, 0)
+        .into_iter()
+        .map(|(pattern, _)| pattern);
+    let patterns = patterns.chain((0..20).map(LossPattern::Random));
+    patterns.map(|pattern| model.unsynced().loss(level, &pattern)).collect()
+}
+
+/// Returns true if a state of the level has this file with these runs of bytes, or lacks it if `runs` is `None`.
+fn allows(script: &str, level: Level, path: &str, runs: Option<&[(usize, u8)]>) -> bool {
+    let model = after(script);
+    let wanted = runs.map(|runs| Vec::from_iter(runs.iter().flat_map(|(count, byte)| vec![*byte; *count])));
+    (losses(&model, level).iter()).any(|loss| files(&model.state(loss)).get(Path::new(path)) == wanted.as_ref())
+}
+
+#[test]
+fn each_level_allows_the_documented_states() {
+    let old = "create a; write a 0 1024 1; sync a; sync .";
+    type Case<'a> = (&'a str, &'a str, Option<&'a [(usize, u8)]>, [bool; 2]);
+    let cases: [Case<'_>; 17] = [
+        ("create b; sync b", "b", None, [true, false]),
+        ("create b; sync .", "b", None, [false, false]),
+        ("create b; wait 6", "b", None, [true, false]),
+        ("mkdir d; create d/b; sync d", "d/b", None, [true, false]),
+        ("create b; write b 0 9 2; rename b a", "a", Some(&[]), [true, true]),
+        ("create b; sync .; rename b a", "a", None, [false, false]),
+        ("write a 0 1024 2", "a", Some(&[(512, 1), (512, 2)]), [true, true]),
+        ("write a 0 1024 2; wait 31", "a", Some(&[(1024, 1)]), [true, false]),
+        ("write a 1024 9 2", "a", Some(&[(1024, 1), (9, 0)]), [true, false]),
+        ("resize a 0; write a 0 9 2", "a", Some(&[]), [true, true]),
+        (
+            "resize a 0; write a 0 9 2",
+            "a",
+            Some(&[(9, 2), (1015, 1)]),
+            [true, false],
+        ),
+        (
+            "create b; write b 0 4096 2; write b 4096 9 3",
+            "b",
+            Some(&[(4096, 0), (9, 3)]),
+            [true, true],
+        ),
+        (
+            "create b; write b 0 512 2; write b 512 9 3",
+            "b",
+            Some(&[(512, 0), (9, 3)]),
+            [true, false],
+        ),
+        (
+            "write a 0 9 2; write a 9 9 3",
+            "a",
+            Some(&[(9, 1), (9, 3), (1006, 1)]),
+            [false, false],
+        ),
+        ("write a 0 9 2; fail a; sync a", "a", Some(&[(1024, 1)]), [true, true]),
+        (
+            "write a 1024 9 2; fail a; sync a",
+            "a",
+            Some(&[(1024, 1), (9, 0)]),
+            [true, true],
+        ),
+        (
+            "write a 0 9 2; fail a; write a 600 1 1; sync a",
+            "a",
+            Some(&[(1024, 1)]),
+            [false, false],
+        ),
+    ];
+    for (script, path, runs, expected) in cases {
+        let allowed = LEVELS.map(|level| allows(&format!("{old}; {script}"), level, path, runs));
+        assert_eq!(allowed, expected, "{script}");
+    }
+}
+
+#[test]
+fn a_loss_is_explained() {
+    let model = after("create log; sync .; write log 8192 4096 1; write log 12288 6 2");
+    let loss = Loss::from([(0, Fate::Lost)]);
+    assert_eq!(
+        [model.unsynced().describe(&loss), model.unsynced().missing_sync(&loss)],
+        [
+            "the write to log (offset 8192, 4096 bytes) was lost",
+            "The later write to log (offset 12288, 6 bytes) reached the disk. No sync of log separates them."
+        ]
+    );
+}
+
+#[test]
+fn a_sparse_tree_survives_the_real_disk() {
+    let model = after("mkdir d; create d/a; write d/a 5000 9000 7; resize d/a 1099511627776; create b");
+    let (directory, tree) = (tempfile::tempdir().expect("a directory"), model.state(&Loss::new()));
+    tree.save(directory.path()).expect("written");
+    assert_eq!(FileTree::load(directory.path()).expect("read").digest(), tree.digest());
+}
+
+fn line() -> impl Strategy<Value = String> {
+    let path = || prop::sample::select(&["a", "b", "d/a"][..]);
+    let place = || prop_oneof![0..20_u64, 500..530_u64, 4_080..4_110_u64, Just(4_096), 0..9_000_u64];
+    prop_oneof![
+        3 => path().prop_map(|path| format!("create {path}")),
+        8 => (path(), place(), place(), 1..=255_u8).prop_map(|(path, at, size, byte)| format!("write {path} {at} {size} {byte}")),
+        2 => (path(), place()).prop_map(|(path, length)| format!("resize {path} {length}")),
+        2 => (path(), path()).prop_map(|(from, to)| format!("rename {from} {to}")),
+        1 => path().prop_map(|path| format!("delete {path}")),
+        4 => prop::sample::select(&["a", "b", "d/a", "d", "."][..]).prop_map(|path| format!("sync {path}")),
+        1 => path().prop_map(|path| format!("fail {path}")),
+        1 => (1..40).prop_map(|seconds| format!("wait {seconds}")),
+    ]
+}
+
+/// A file of the plain twin of the model.
+#[derive(Default)]
+struct PlainFile {
+    bytes: Vec<u8>,
+    /// For each byte, true if it is synced and has not changed since.
+    is_safe: Vec<bool>,
+    /// The pages that a failed sync has marked clean.
+    dropped: Vec<usize>,
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(60))]
+
+    /// Goal: every state keeps what was synced, and every state of `ext4` is one of `posix`. Method: random operations,
+    /// also applied to plain vectors that know which bytes and names are safe.
+    #[test]
+    fn every_state_keeps_what_was_synced(lines in prop::collection::vec(line(), 1..40)) {
+        let mut model = after("mkdir d; sync .");
+        // The model numbers files in the order of their creation, after the two directories.
+        let mut plain = vec![PlainFile::default(), PlainFile::default()];
+        let (mut names, mut safe_names) = (BTreeMap::<String, usize>::new(), BTreeMap::new());
+        for line in &lines {
+            let (words, operation) = (Vec::from_iter(line.split(' ')), operation(line));
+            let (path, id) = (words[1], names.get(words[1]).copied());
+            match (words[0], id, &operation.action) {
+                ("create", None, _) => {
+                    names.insert(path.to_owned(), plain.len());
+                    plain.push(PlainFile::default());
+                    safe_names.remove(path);
+                }
+                ("rename", Some(id), _) if words[2] != path => {
+                    names.remove(path);
+                    names.insert(words[2].to_owned(), id);
+                    safe_names.retain(|name, _| ![path, words[2]].contains(name));
+                }
+                ("delete", Some(_), _) => drop((names.remove(path), safe_names.remove(path))),
+                ("sync", None, _) if [".", "d"].contains(&path) => {
+                    let inside = if path == "d" { &["d/a"][..] } else { &["a", "b"] };
+                    safe_names.extend(inside.iter().map(|name| (*name, names.get(*name).copied())));
+                }
+                ("wait", ..) => {}
+                (_, Some(id), action) => {
+                    let file = &mut plain[id];
+                    match action {
+                        Action::Write { .. } if operation.data.is_empty() => {}
+                        Action::Write { offset, .. } => {
+                            let range = *offset as usize..*offset as usize + operation.data.len();
+                            file.bytes.resize(file.bytes.len().max(range.end), 0);
+                            file.is_safe.resize(file.bytes.len(), false);
+                            file.bytes[range.clone()].copy_from_slice(&operation.data);
+                            file.is_safe[range.clone()].fill(false);
+                            file.dropped.retain(|page| !(range.start / 4096..range.end.div_ceil(4096)).contains(page));
+                        }
+                        Action::Resize(length) => {
+                            file.bytes.resize(*length as usize, 0);
+                            file.is_safe.resize(*length as usize, false);
+                        }
+                        Action::FailedSync => {
+                            file.dropped = Vec::from_iter((0..file.bytes.len()).filter(|at| !file.is_safe[*at]).map(|at| at / 4096));
+                            file.dropped.dedup();
+                        }
+                        Action::Sync => (0..file.bytes.len()).for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
+                        _ => continue,
+                    }
+                }
+                _ => continue,
+            }
+            model.apply(&operation)?;
+        }
+        let seen = names.iter().map(|(name, id)| (PathBuf::from(name), plain[*id].bytes.clone()));
+        prop_assert!(files(&model.state(&Loss::new())) == seen.chain([("d".into(), Vec::new())]).collect());
+        for level in LEVELS {
+            for loss in losses(&model, level) {
+                prop_assert_eq!(&model.unsynced().restrict(level, &loss), &loss);
+                prop_assert_eq!(&model.unsynced().restrict(Level::Posix, &loss), &loss);
+                let state = model.state(&loss);
+                for (name, id) in &safe_names {
+                    prop_assert_eq!(state.find(Path::new(name)), id.map(|id| id as u64), "{}", name);
+                }
+                for (id, file) in plain.iter().enumerate() {
+                    let inode = state.get(id as u64);
+                    let bytes = inode.read(0..inode.length);
+                    let is_lost = |at: &usize| file.is_safe[*at] && bytes.get(*at) != Some(&file.bytes[*at]);
+                    let edges = (0..file.bytes.len()).step_by(7).chain(file.bytes.len().checked_sub(1));
+                    prop_assert_eq!(edges.into_iter().find(is_lost), None, "file {} with {:?}", id, loss);
+                }
+            }
+        }
+    }
+}

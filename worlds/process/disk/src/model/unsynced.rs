@@ -1,0 +1,330 @@
+//! The changes that a power failure may lose, and the rules that limit which of them it loses together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{PAGE, SECTOR};
+
+/// Age at which ext4 has committed a name change or a truncation.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Age at which Linux writes data back.
+const WRITEBACK_AGE: Duration = Duration::from_secs(30);
+
+/// The file systems whose crash states are allowed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// Only what ext4 and XFS do with their default options.
+    Ext4,
+    /// Whatever no sync forbids.
+    Posix,
+}
+
+/// The part of a change that a power failure loses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// All of it.
+    Lost,
+    /// The bytes of a write from this offset on. If it is an append, the file ends there.
+    Cut(u64),
+    /// These bytes of a write. If it is an append, the file still has its new length.
+    Holes(Vec<Range<u64>>),
+    /// The bytes of an append from this offset on. The file has its new length, and shows what the blocks held before.
+    Garbage(u64),
+}
+
+/// The fates of unsynced changes, by their index. All others reach the disk.
+pub type Loss = BTreeMap<usize, Fate>;
+
+pub(crate) type FileId = u64;
+
+/// A name in a directory.
+pub(crate) type Entry = (FileId, OsString);
+
+/// What a change does to its file.
+#[derive(Clone, Debug)]
+pub(crate) enum Effect {
+    /// A creation, a deletion, or with both entries a rename.
+    Names {
+        removed: Option<Entry>,
+        added: Option<Entry>,
+    },
+    Resize {
+        length: u64,
+        is_shrink: bool,
+    },
+    Write {
+        range: Range<u64>,
+        /// The length of the file before the write.
+        old_length: u64,
+        /// The contents of the sectors that it touches, right after it. Empty if the caller keeps the contents.
+        sectors: Arc<[u8]>,
+        /// Offsets within sectors at which it may be torn.
+        tears: Vec<u64>,
+    },
+}
+
+/// The operation that made a change, for reports.
+#[derive(Clone, Debug)]
+pub(crate) struct Label {
+    /// The number of operations before it.
+    pub(crate) operation: usize,
+    pub(crate) time: Duration,
+    pub(crate) path: PathBuf,
+    /// The old path of a rename.
+    pub(crate) from: Option<PathBuf>,
+}
+
+/// A change that is not durable.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    pub(crate) file: FileId,
+    pub(crate) effect: Effect,
+    pub(crate) label: Label,
+    /// True if it is durable on ext4.
+    pub(crate) is_committed: bool,
+    /// True for a page that a failed sync has marked clean.
+    pub(crate) is_dropped: bool,
+}
+
+impl Change {
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.effect, Effect::Write { .. })
+    }
+
+    pub(crate) fn is_name(&self) -> bool {
+        matches!(self.effect, Effect::Names { .. })
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        match &self.effect {
+            Effect::Names { removed, added } => [removed.as_ref(), added.as_ref()],
+            _ => [None, None],
+        }
+        .into_iter()
+        .flatten()
+    }
+
+    /// Returns the parts of a write's sectors that reach the disk, and the length that the file then has at least.
+    pub(crate) fn surviving(&self, fate: Option<&Fate>) -> (Vec<Range<u64>>, u64) {
+        let Effect::Write { range, old_length, .. } = &self.effect else {
+            return (Vec::new(), 0);
+        };
+        let whole = range.start / SECTOR * SECTOR..range.end.next_multiple_of(SECTOR);
+        let (mut parts, mut start) = (Vec::new(), whole.start);
+        let (end, length) = match fate {
+            None => (whole.end, range.end),
+            Some(Fate::Lost) => (whole.start, 0),
+            Some(Fate::Cut(at)) => (*at, *at),
+            Some(Fate::Garbage(at)) => (*at, range.end),
+            Some(Fate::Holes(holes)) => {
+                for hole in holes {
+                    parts.push(start..hole.start);
+                    start = hole.end;
+                }
+                (whole.end, range.end)
+            }
+        };
+        parts.push(start..end);
+        parts.retain(|part| !part.is_empty());
+        (parts, if length > *old_length { length } else { 0 })
+    }
+}
+
+/// The changes that are not durable, oldest first.
+#[derive(Clone, Debug, Default)]
+pub struct Unsynced {
+    pub(crate) changes: Vec<Arc<Change>>,
+    has_failed_sync: bool,
+}
+
+impl Unsynced {
+    /// Adds a change.
+    pub(crate) fn push(&mut self, file: FileId, effect: Effect, label: Label) {
+        if self.has_failed_sync {
+            let touched = match &effect {
+                Effect::Write { range, .. } => range.clone(),
+                Effect::Resize { length, is_shrink } if *is_shrink => *length..u64::MAX,
+                _ => 0..0,
+            };
+            // The kernel tracks whole pages, so any change to a dropped page makes all of it dirty again.
+            for change in self.changes.iter_mut().filter(|one| one.is_dropped && one.file == file) {
+                if matches!(&change.effect, Effect::Write { range, .. }
+                    if range.start < touched.end && touched.start < range.start + PAGE)
+                {
+                    Arc::make_mut(change).is_dropped = false;
+                }
+            }
+        }
+        self.changes.push(Arc::new(Change {
+            file,
+            effect,
+            label,
+            is_committed: false,
+            is_dropped: false,
+        }));
+    }
+
+    /// Syncs a file or a directory. Removes and returns the changes that become durable, oldest first.
+    pub(crate) fn sync(&mut self, file: FileId) -> Vec<Arc<Change>> {
+        self.commit(|change| !change.is_write());
+        // A durable name change takes the earlier changes of its names with it, even those in other directories.
+        let mut needed: BTreeSet<Entry> = BTreeSet::new();
+        let (mut durable, mut rest) = (Vec::new(), Vec::new());
+        for change in self.changes.drain(..).rev() {
+            let is_durable = match change.is_name() {
+                true => change.entries().any(|entry| entry.0 == file || needed.contains(entry)),
+                false => change.file == file && !change.is_dropped,
+            };
+            if is_durable {
+                needed.extend(change.entries().cloned());
+                durable.push(change);
+            } else {
+                rest.push(change);
+            }
+        }
+        self.changes.extend(rest.into_iter().rev());
+        durable.reverse();
+        durable
+    }
+
+    /// Fails a sync of a file of this length. Its dirty pages may or may not be on the disk, and later syncs skip them.
+    /// `read` returns their contents.
+    pub(crate) fn fail_sync(&mut self, file: FileId, length: u64, read: impl Fn(Range<u64>) -> Arc<[u8]>) {
+        let is_dirty = |change: &mut Arc<Change>| change.file == file && change.is_write();
+        let (mut pages, mut grown) = (BTreeMap::new(), None);
+        for change in self.changes.extract_if(.., is_dirty) {
+            if let Effect::Write { range, old_length, .. } = &change.effect {
+                let numbers = range.start / PAGE..range.end.min(length).div_ceil(PAGE);
+                pages.extend(numbers.map(|number| (number, change.label.clone())));
+                grown = (range.end > *old_length).then(|| change.label.clone()).or(grown);
+            }
+        }
+        if let Some(label) = grown {
+            let is_shrink = false;
+            self.push(file, Effect::Resize { length, is_shrink }, label);
+        }
+        for (number, label) in pages.into_iter().filter(|(number, _)| number * PAGE < length) {
+            let range = number * PAGE..length.min((number + 1) * PAGE);
+            let effect = Effect::Write {
+                sectors: read(range.clone()),
+                range,
+                old_length: length,
+                tears: Vec::new(),
+            };
+            self.changes.push(Arc::new(Change {
+                file,
+                effect,
+                label,
+                is_committed: false,
+                is_dropped: true,
+            }));
+        }
+        self.has_failed_sync = true;
+    }
+
+    /// Lets time pass.
+    pub(crate) fn age(&mut self, now: Duration) {
+        // After a failed sync, the times are no longer in order. The journal must be, so it stops at a young change.
+        let mut is_in_order = true;
+        self.commit(|change| {
+            let age = now.saturating_sub(change.label.time);
+            is_in_order &= change.is_write() || age >= COMMIT_INTERVAL;
+            is_in_order && (!change.is_write() || age >= WRITEBACK_AGE && !change.is_dropped)
+        });
+    }
+
+    /// Marks changes as durable on ext4.
+    pub(crate) fn commit(&mut self, mut is_due: impl FnMut(&Change) -> bool) {
+        for change in &mut self.changes {
+            if !change.is_committed && is_due(change) {
+                Arc::make_mut(change).is_committed = true;
+            }
+        }
+    }
+
+    /// Returns the changes that a power failure may lose at this level, with their indexes.
+    pub(super) fn losable(&self, level: Level) -> impl DoubleEndedIterator<Item = (usize, &Change)> {
+        let changes = self.changes.iter().map(|change| &**change).enumerate();
+        changes.filter(move |(_, change)| level == Level::Posix || !change.is_committed)
+    }
+
+    /// Returns the loss closest to `wanted` that this level allows: durable changes stay, and a change that depends on a
+    /// lost one is lost too.
+    pub fn restrict(&self, level: Level, wanted: &Loss) -> Loss {
+        let (is_ext4, mut loss) = (level == Level::Ext4, Loss::new());
+        let (mut lost_entries, mut lost_shrinks) = (BTreeSet::new(), BTreeSet::new());
+        let mut is_journal_cut = false;
+        let mut gaps: BTreeMap<FileId, Vec<Range<u64>>> = BTreeMap::new();
+        for (index, change) in self.losable(level) {
+            let mut fate = wanted.get(&index).cloned();
+            match &change.effect {
+                Effect::Names { .. } | Effect::Resize { .. } => {
+                    if is_ext4 && is_journal_cut || change.entries().any(|entry| lost_entries.contains(entry)) {
+                        fate = Some(Fate::Lost);
+                    }
+                    if fate.is_some() {
+                        is_journal_cut = true;
+                        lost_entries.extend(change.entries());
+                        if matches!(change.effect, Effect::Resize { is_shrink: true, .. }) {
+                            lost_shrinks.insert(change.file);
+                        }
+                    }
+                }
+                Effect::Write { range, old_length, .. } if is_ext4 => {
+                    let is_append = range.end > *old_length;
+                    // New data after a truncation goes to new blocks, and a new length is an entry of the journal.
+                    if lost_shrinks.contains(&change.file) || is_append && is_journal_cut {
+                        fate = Some(Fate::Lost);
+                    }
+                    if is_append {
+                        let appended = range.start.max(*old_length)..range.end;
+                        fate = restrict_append(change, appended, fate, gaps.entry(change.file).or_default());
+                    }
+                }
+                Effect::Write { .. } => {}
+            }
+            loss.extend(fate.map(|fate| (index, fate)));
+        }
+        loss
+    }
+}
+
+/// Returns the fate of an append on ext4. `gaps` has the appended bytes of its file that are missing so far.
+fn restrict_append(
+    change: &Change,
+    appended: Range<u64>,
+    fate: Option<Fate>,
+    gaps: &mut Vec<Range<u64>>,
+) -> Option<Fate> {
+    let add = |gaps: &mut Vec<Range<u64>>, gap: Range<u64>| match gaps.last_mut() {
+        _ if gap.is_empty() => {}
+        Some(last) if last.end == gap.start => last.end = gap.end,
+        _ => gaps.push(gap),
+    };
+    let fate = match fate {
+        Some(Fate::Garbage(at)) if at > appended.start => Some(Fate::Cut(at)),
+        Some(Fate::Garbage(_)) => Some(Fate::Lost),
+        fate => fate,
+    };
+    let (parts, length) = change.surviving(fate.as_ref());
+    let (mut after, mut start) = (gaps.clone(), appended.start);
+    for part in parts {
+        add(&mut after, start..part.start.min(appended.end));
+        start = start.max(part.end);
+    }
+    add(&mut after, start..appended.end);
+    let is_hidden_or_paged = |gap: &Range<u64>| {
+        gap.start >= length || gap.start.is_multiple_of(PAGE) && gap.end.is_multiple_of(PAGE) && gap.end < length
+    };
+    if after.iter().all(is_hidden_or_paged) {
+        *gaps = after;
+        return fate;
+    }
+    add(gaps, appended);
+    Some(Fate::Lost)
+}

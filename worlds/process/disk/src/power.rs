@@ -1,0 +1,230 @@
+//! Power failures of a running disk. The [model](crate::model) decides what is lost, at level `ext4`.
+//!
+//! The underlying directory has the durable contents of each file, and the newest names. A power failure therefore
+//! writes the unsynced data that survives, and reverts the name changes that do not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use fuser::INodeNo;
+
+use crate::control::Control;
+use crate::journal::{Journal, NameChange};
+use crate::model::{Effect, Fate, Label, Level, Loss, LossPattern, Unsynced};
+use crate::nodes::{InodeTable, OpenFile};
+
+/// The control file with the number of power failures at each kind of point.
+const FAILURES: &str = "power-failures.json";
+
+/// Number of unsynced changes at which the file of the oldest one is written back.
+const CHANGES_MAX: usize = 1 << 14;
+
+/// Number of unsynced name changes at which they become durable. Each may hold a deleted file open.
+const NAME_CHANGES_MAX: usize = 256;
+
+/// The place of a power failure among the file operations.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Moment {
+    BeforeOperation,
+    DuringWrite,
+    AfterOperation,
+}
+
+/// What a running disk has not made durable.
+#[derive(Debug)]
+pub(crate) struct VolatileState {
+    unsynced: Unsynced,
+    /// The means to revert the name changes of `unsynced`.
+    journal: Journal,
+    control: Control,
+    began: Instant,
+}
+
+impl VolatileState {
+    pub(crate) fn new(control: Control) -> Self {
+        Self {
+            unsynced: Unsynced::default(),
+            journal: Journal::default(),
+            control,
+            began: Instant::now(),
+        }
+    }
+
+    pub(crate) fn has_name_changes(&self) -> bool {
+        self.journal.len() > 0
+    }
+
+    fn push(&mut self, file: INodeNo, effect: Effect, path: &Path, from: Option<&Path>) {
+        let label = Label {
+            operation: 0,
+            time: self.began.elapsed(),
+            path: path.to_owned(),
+            from: from.map(Path::to_owned),
+        };
+        self.unsynced.push(file.0, effect, label);
+    }
+
+    pub(crate) fn write(&mut self, file: INodeNo, path: &Path, range: Range<u64>, old_length: u64) {
+        if !range.is_empty() {
+            let effect = Effect::Write {
+                range,
+                old_length,
+                sectors: Arc::default(),
+                tears: Vec::new(),
+            };
+            self.push(file, effect, path, None);
+        }
+    }
+
+    pub(crate) fn resize(&mut self, file: INodeNo, path: &Path, length: u64, old_length: u64) {
+        if length != old_length {
+            let is_shrink = length < old_length;
+            self.push(file, Effect::Resize { length, is_shrink }, path, None);
+        }
+    }
+
+    /// Adds a change of names. Without a way to revert it, it is durable, and so are all before it.
+    pub(crate) fn change_names(&mut self, removed: Option<&Path>, added: Option<&Path>, revert: Option<NameChange>) {
+        let (Some(revert), Some(path)) = (
+            revert.filter(|_| self.journal.len() < NAME_CHANGES_MAX),
+            added.or(removed),
+        ) else {
+            self.unsynced.commit(|change| !change.is_write());
+            return self.forget_durable_names();
+        };
+        let entry = |path: &Path| (0, path.into());
+        let effect = Effect::Names {
+            removed: removed.map(entry),
+            added: added.map(entry),
+        };
+        self.push(INodeNo(0), effect, path, removed.filter(|_| added.is_some()));
+        self.journal.push(revert);
+    }
+
+    pub(crate) fn sync(&mut self, file: INodeNo) {
+        self.unsynced.sync(file.0);
+        self.forget_durable_names();
+    }
+
+    pub(crate) fn fail_sync(&mut self, file: INodeNo, length: u64) {
+        self.unsynced.fail_sync(file.0, length, |_| Arc::default());
+    }
+
+    pub(crate) fn sync_all(&mut self) {
+        self.unsynced = Unsynced::default();
+        self.journal.keep_newest(0);
+    }
+
+    fn forget_durable_names(&mut self) {
+        let changes = &mut self.unsynced.changes;
+        changes.retain(|change| !(change.is_name() && change.is_committed));
+        self.journal
+            .keep_newest(changes.iter().filter(|change| change.is_name()).count());
+    }
+
+    /// Does what the kernel does over time: commits old name changes, and writes old data back.
+    pub(crate) fn write_back(&mut self, nodes: &mut InodeTable) -> io::Result<()> {
+        self.unsynced.age(self.began.elapsed());
+        self.forget_durable_names();
+        let changes = &mut self.unsynced.changes;
+        // The data of a deleted file is gone once it is closed.
+        changes.retain(|change| change.is_name() || nodes.file(INodeNo(change.file)).is_ok());
+        let excess = changes.len().saturating_sub(CHANGES_MAX);
+        let due = changes.iter().enumerate().filter(|(index, change)| {
+            change.is_write() && !change.is_dropped && (change.is_committed || *index < excess)
+        });
+        for file in BTreeSet::from_iter(due.map(|(_, change)| change.file))
+            .into_iter()
+            .map(INodeNo)
+        {
+            nodes.file(file).map_or(Ok(()), OpenFile::sync)?;
+            self.sync(file);
+        }
+        Ok(())
+    }
+
+    /// Turns the underlying directory into a state after a power failure, and says what was lost. `point` is the kind of
+    /// place at which it happens. The disk must not be used afterwards.
+    pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: Moment, point: &str) -> String {
+        let applied = self.write_back(nodes).and_then(|()| {
+            let loss = self.draw(moment, point)?;
+            self.apply(nodes, &loss).map(|()| self.unsynced.describe(&loss))
+        });
+        applied.unwrap_or_else(|error| {
+            crate::host::fail(format_args!("cannot simulate a power failure: {error}"));
+            format!("some unsynced changes were lost ({error})")
+        })
+    }
+
+    /// Chooses a loss. The first two power failures at a point, and every second one after them, lose as much as they can
+    /// without undoing the operation before them, so that a trigger has a known effect. The others are random.
+    fn draw(&self, moment: Moment, point: &str) -> io::Result<Loss> {
+        let mut counts: BTreeMap<String, u64> = self.control.read(FAILURES)?;
+        let count = *counts
+            .entry(point.to_owned())
+            .and_modify(|count| *count += 1)
+            .or_insert(1);
+        self.control.write(FAILURES, &counts)?;
+        let of = |pattern| self.unsynced.loss(Level::Ext4, &pattern);
+        let mut loss = match moment {
+            _ if count > 2 && count % 2 == 1 => {
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                of(LossPattern::Random(now.as_nanos() as u64))
+            }
+            Moment::BeforeOperation => of(LossPattern::Everything),
+            Moment::DuringWrite => self.unsynced.interrupted_write(),
+            Moment::AfterOperation => of(LossPattern::Writes),
+        };
+        // Only the newest contents are in memory, so the writes before a lost truncation cannot survive.
+        let changes = self.unsynced.changes.iter().enumerate();
+        let is_shrink = |effect: &Effect| matches!(effect, Effect::Resize { is_shrink: true, .. });
+        let lost_shrinks = changes
+            .clone()
+            .filter(|(index, change)| is_shrink(&change.effect) && loss.contains_key(index));
+        let files = BTreeSet::from_iter(lost_shrinks.map(|(_, change)| change.file));
+        let writes = changes.filter(|(_, change)| change.is_write() && files.contains(&change.file));
+        loss.extend(writes.map(|(index, _)| (index, Fate::Lost)));
+        Ok(self.unsynced.restrict(Level::Ext4, &loss))
+    }
+
+    fn apply(&mut self, nodes: &mut InodeTable, loss: &Loss) -> io::Result<()> {
+        let mut survivors: BTreeMap<u64, (Vec<Range<u64>>, u64)> = BTreeMap::new();
+        let mut lost_names = 0;
+        for (index, change) in self.unsynced.changes.iter().enumerate() {
+            let fate = loss.get(&index);
+            lost_names += usize::from(change.is_name() && fate.is_some());
+            let Some(open) = nodes
+                .file(INodeNo(change.file))
+                .ok()
+                .filter(|_| fate != Some(&Fate::Lost))
+            else {
+                continue;
+            };
+            let durable_length = open.file.metadata()?.len();
+            let (ranges, length) = survivors.entry(change.file).or_insert((Vec::new(), durable_length));
+            match change.effect {
+                Effect::Resize { length: new, is_shrink } if is_shrink => {
+                    open.file.set_len(new.min(durable_length))?;
+                    ranges.iter_mut().for_each(|range| range.end = range.end.min(new));
+                    *length = new.min(*length);
+                }
+                Effect::Resize { length: new, .. } => *length = new.max(*length),
+                _ => {
+                    let (parts, end) = change.surviving(fate);
+                    ranges.extend(parts);
+                    *length = end.max(*length);
+                }
+            }
+        }
+        for (file, (ranges, length)) in survivors {
+            if let Ok(open) = nodes.file(INodeNo(file)) {
+                open.contents.persist(&open.file, ranges, length)?;
+            }
+        }
+        self.journal.revert(lost_names)
+    }
+}
