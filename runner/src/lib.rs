@@ -14,6 +14,7 @@ mod backend;
 pub mod bench;
 mod builder;
 mod built_in;
+mod bursts;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub mod campaigns;
@@ -79,6 +80,9 @@ mod schedule;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub mod schema;
+#[cfg(feature = "bundled")]
+#[doc(hidden)]
+pub mod search;
 #[doc(hidden)]
 pub mod sensitivity;
 #[doc(hidden)]

@@ -15,6 +15,7 @@ use tribunal_workload::{Client as _, ClientIndex, Generator, Recorder as _, Regi
 
 use super::agreement::{ANSWER_WITHIN, Agreement, Members};
 use super::backend::{ActiveRun, ReplicaComparison};
+use super::bursts::LoadControl;
 use super::nemesis::timing::{RunObserver, TimingBounds};
 use super::recorder::Recorder;
 use super::spec::RunSpec;
@@ -40,6 +41,8 @@ pub(super) struct Phases<'a, W> {
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
     pub progress: &'a dyn Progress,
+    /// Pauses the clients; without it, the load is steady.
+    pub load: Option<Arc<LoadControl>>,
 }
 
 impl<'a, W: World> Phases<'a, W> {
@@ -50,6 +53,7 @@ impl<'a, W: World> Phases<'a, W> {
             recorder: run.recorder,
             stop: run.stop,
             progress: run.progress,
+            load: None,
         }
     }
 
@@ -176,9 +180,11 @@ impl<'a, W: World> Phases<'a, W> {
             if let Some((_, is_over)) = &extended {
                 state.stop = Arc::clone(is_over);
             }
+            let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.work();
-                tribunal_workload::work(worker, generator, limit).await
+                let is_paused = || load.as_ref().is_some_and(|load| load.is_paused());
+                tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
             }));
         }
         let over = Arc::new(AtomicBool::new(false));
@@ -325,6 +331,8 @@ impl<'a, W: World> Phases<'a, W> {
             value_bytes: self.spec.clients.value_bytes,
             ..RegisterSettings::default()
         };
+        let rate = self.spec.clients.rate;
+        let rate = self.load.as_ref().map_or(rate, |load| load.active_rate(rate));
         let (env, client) = self.world.client(number, node);
         ClientState {
             env,
@@ -334,7 +342,7 @@ impl<'a, W: World> Phases<'a, W> {
             lane,
             settings: Settings {
                 operation_timeout: self.spec.config.op_timeout(),
-                ..Settings::at_rate(self.spec.clients.rate, self.spec.clients.count)
+                ..Settings::at_rate(rate, self.spec.clients.count)
             },
             stop: self.stop.clone(),
             kept: self.spec.clients.kept_operations_of(number),

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use tribunal_world_process::system::file::Document as SystemDocument;
 
 use crate::campaigns::{RESERVED, document};
-use crate::{RunConfig, extensions, nemesis};
+use crate::{RunConfig, extensions, nemesis, search};
 
 /// Returns the schema of a system file.
 pub fn system() -> Value {
@@ -21,6 +21,7 @@ pub fn system() -> Value {
     for mut part in [
         derived::<extensions::Document>(),
         derived::<nemesis::tables::Document>(),
+        derived::<search::table::Document>(),
     ] {
         properties(&mut schema).append(properties(&mut part));
     }

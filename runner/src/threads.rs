@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use tokio::task::JoinError;
 
 /// Stack size of a thread, in bytes: that of the main thread, since it may run a simulation.
-const STACK_BYTES: usize = 8 << 20;
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 
 /// Returns the number of cores that this process may use.
 pub fn cores() -> usize {

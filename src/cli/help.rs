@@ -15,6 +15,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Run tests",
         &[
             "run",
+            "search",
             "crash-test",
             "campaign",
             "merge",
@@ -68,6 +69,19 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             (
                 "Try only what ext4 and XFS do, for five minutes",
                 "crash-test --system engine/store.toml --filesystem ext4 --time-limit 5m",
+            ),
+        ],
+    ),
+    (
+        "search",
+        &[
+            (
+                "Search your own store for ten minutes",
+                "search --system toy/store.toml",
+            ),
+            (
+                "Try only kills and partitions",
+                "search --system etcd --nemesis kill,partition --budget 1h",
             ),
         ],
     ),

@@ -184,6 +184,8 @@ pub fn run(args: &InitArgs) -> Exit {
             let mut files = args.files(&name);
             let schema = schema_for(&mut files[0].1);
             files.push((SCHEMA_FILE.to_owned(), schema));
+            let workflow = include_str!("init/github-workflow.yml").replace(NAME, &name);
+            files.push(("github-workflow.yml".to_owned(), workflow));
             write(directory, &name, &files).map_err(usage)?;
             files.iter().map(|(file, _)| directory.join(file)).collect()
         }

@@ -92,6 +92,12 @@ enum Verb {
     /// Records the file operations of a short run, and builds the states that a disk may hold after a power failure at
     /// each of them. It starts the program on each state, reads everything back, and checks the history.
     CrashTest(Box<crash_test::CrashTestArgs>),
+    /// Look for bugs with short random tests until the time is up
+    ///
+    /// Each test draws its workload, load, faults and settings from a seed. Flags of `tribunal run` fix what they set,
+    /// and --workload and --nemesis list what to draw from. Each distinct failure is reported once, with its smallest
+    /// test.
+    Search(Box<campaign::search::SearchArgs>),
     /// Run many tests from one file and report the new failures
     Campaign(Box<campaign::CampaignArgs>),
     /// Combine the results of a campaign that ran in shards
@@ -213,6 +219,7 @@ fn execute() -> Exit {
     match verb {
         Verb::Run(args) => run::run(*args),
         Verb::CrashTest(args) => crash_test::run(&args),
+        Verb::Search(args) => campaign::search::run(*args),
         Verb::Campaign(args) => campaign::run(*args),
         Verb::Merge(args) => merge::run(args),
         Verb::Simulate(args) => simulate::run(args),

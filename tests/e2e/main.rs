@@ -30,6 +30,7 @@ mod process_world;
 mod promises;
 mod received;
 mod requests;
+mod search;
 mod simulation_world;
 mod sql;
 mod ssh;

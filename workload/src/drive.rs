@@ -24,6 +24,9 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
 /// The same minimum for the phases after the heal, where the client waits for the node to recover.
 const PAUSE_BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
+/// Time after which a paused client checks whether the pause has ended.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Longest gap between two operations, as a multiple of the mean. It cuts the long tail of the exponential
 /// distribution, which would leave a client idle for a whole fault.
 const GAP_MAX: f64 = 4.0;
@@ -52,6 +55,16 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
     generator: &mut dyn Generator,
     limit: Duration,
 ) -> ClientReport {
+    work_with_pauses(worker, generator, limit, || false).await
+}
+
+/// Like [`work`], but starts no operation while `is_paused` returns true.
+pub async fn work_with_pauses<E: Env, C: Client, R: Recorder>(
+    worker: Worker<'_, E, C, R>,
+    generator: &mut dyn Generator,
+    limit: Duration,
+    is_paused: impl Fn() -> bool,
+) -> ClientReport {
     let node = worker.client.node();
     let stream = |purpose| {
         worker.env.rng(Stream {
@@ -77,6 +90,10 @@ pub async fn work<E: Env, C: Client, R: Recorder>(
         session.sleep_until(next).await;
         if session.is_over() || session.skips_rest() || generator.is_exhausted() {
             break;
+        }
+        if is_paused() && !generator.is_mid_sequence() {
+            next = session.now().saturating_add(PAUSE_POLL_INTERVAL);
+            continue;
         }
         if session.skips_next() {
             // Generate the skipped operation anyway, so that later operations draw the same random numbers.

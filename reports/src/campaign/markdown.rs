@@ -6,7 +6,7 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
-use super::{STATUSES, describe_occurrences, extent, heading, of_status};
+use super::{Notes, STATUSES, describe_occurrences, extent, heading, of_status};
 use crate::summary::{join, more_rows};
 use crate::text::markdown as escape;
 use crate::words;
@@ -19,6 +19,10 @@ const ROWS_MAX: usize = 100;
 
 /// Returns the campaign in Markdown.
 pub fn markdown(summary: &CampaignSummary) -> String {
+    with_notes(summary, &Notes::default())
+}
+
+pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
     let sign = match summary.outcome {
         RunOutcome::Pass => "✅",
         RunOutcome::Violation => "❌",
@@ -43,21 +47,28 @@ pub fn markdown(summary: &CampaignSummary) -> String {
         // The heading is part of the first block, so that it is never left alone.
         let mut heading = format!("### {}\n\n", heading(status));
         for failure in failures.iter().take(FAILURES_MAX) {
-            blocks.push(std::mem::take(&mut heading) + &describe(failure, summary));
+            blocks.push(std::mem::take(&mut heading) + &describe(failure, summary, notes));
         }
         blocks.extend(words::left_out(failures.len(), FAILURES_MAX).map(|more| format!("{more} in index.html\n")));
+    }
+    for (heading, lines) in &notes.sections {
+        let lines = lines.iter().map(|line| format!("- {}\n", escape(line)));
+        blocks.push(lines.fold(format!("### {}\n\n", escape(heading)), |text, line| text + &line));
     }
     blocks.push(cases(&summary.cases));
     join(blocks.into_iter(), "index.html")
 }
 
-fn describe(failure: &SeenFailure, summary: &CampaignSummary) -> String {
+fn describe(failure: &SeenFailure, summary: &CampaignSummary, notes: &Notes) -> String {
     let mut text = format!(
         "- **{}** {}\n  <br>{}\n",
         escape(&failure.id),
         escape(&failure.sentence),
         escape(&describe_occurrences(failure, summary))
     );
+    for note in notes.of_failure(&failure.id) {
+        let _ = writeln!(text, "  <br>{}", escape(note));
+    }
     let example = failure
         .examples
         .first()

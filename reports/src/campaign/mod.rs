@@ -5,6 +5,7 @@
 mod github;
 mod junit;
 mod markdown;
+mod notes;
 mod page;
 mod terminal;
 
@@ -20,8 +21,9 @@ use crate::words;
 pub use github::annotations;
 pub use junit::junit;
 pub use markdown::markdown;
+pub use notes::Notes;
 pub use page::page;
-pub use terminal::last_lines;
+pub use terminal::{last_lines, last_lines_with_notes};
 
 /// The summary for scripts, and for comparison with the next campaign.
 pub const SUMMARY_FILE: &str = "summary.json";
@@ -35,11 +37,15 @@ pub fn write(dir: &Path, summary: &CampaignSummary) -> io::Result<()> {
 
 /// Like [`write()`], with warnings about the campaign's file, which the page shows below the verdict.
 pub fn write_with_warnings(dir: &Path, summary: &CampaignSummary, warnings: &[String]) -> io::Result<()> {
-    replace(
-        &dir.join("index.html"),
-        page::with_warnings(summary, warnings).as_bytes(),
-    )?;
-    replace(&dir.join("summary.md"), markdown(summary).as_bytes())?;
+    let mut notes = Notes::default();
+    notes.add_warnings(warnings.iter().cloned());
+    write_with_notes(dir, summary, &notes)
+}
+
+/// Like [`write()`], with notes for the page and the Markdown summary.
+pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) -> io::Result<()> {
+    replace(&dir.join("index.html"), page::with_notes(summary, notes).as_bytes())?;
+    replace(&dir.join("summary.md"), markdown::with_notes(summary, notes).as_bytes())?;
     replace(
         &dir.join("junit.xml"),
         junit(summary).map_err(io::Error::other)?.as_bytes(),

@@ -7,7 +7,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::markdown::runs;
-use super::{STATUSES, describe_occurrences, extent, heading, of_status};
+use super::{Notes, STATUSES, describe_occurrences, extent, heading, of_status};
 use crate::html::{STYLE, render, tone};
 use crate::index::url_path;
 use crate::words::{self, visible};
@@ -19,13 +19,21 @@ const FAILURES_MAX: usize = 200;
 
 /// Returns the page of a campaign.
 pub fn page(summary: &CampaignSummary) -> String {
-    with_warnings(summary, &[])
+    with_notes(summary, &Notes::default())
 }
 
-pub(super) fn with_warnings(summary: &CampaignSummary, warnings: &[String]) -> String {
-    let groups = STATUSES.into_iter().filter_map(|status| group(status, summary));
+pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
+    let groups = STATUSES.into_iter().filter_map(|status| group(status, summary, notes));
     let facts = [
         ("Campaign", Some(format!("{} · {}", summary.name, extent(summary)))),
+        (
+            "Settings",
+            summary
+                .cases
+                .first()
+                .filter(|_| notes.is_search)
+                .map(|case| case.flags.join(" ")),
+        ),
         ("Started", Some(summary.started.clone())),
         ("Baseline", summary.baseline.clone()),
     ];
@@ -39,16 +47,24 @@ pub(super) fn with_warnings(summary: &CampaignSummary, warnings: &[String]) -> S
         headline => visible(&summary.headline),
         facts => TemplateValue::from_iter(facts.into_iter().flatten()),
         problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| visible(problem))),
-        warnings => TemplateValue::from_iter(warnings.iter().map(|warning| visible(warning))),
+        warnings => lines(&notes.warnings),
+        is_search => notes.is_search,
+        sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
+            context! { heading => visible(heading), lines => lines(text) }
+        })),
         groups => TemplateValue::from_iter(groups),
-        cases => TemplateValue::from_iter(cases.into_iter().map(|one| case(one, summary))),
+        cases => TemplateValue::from_iter(cases.into_iter().map(|one| case(one, summary, notes))),
     };
     let style = TemplateValue::from_safe_string(STYLE.to_owned());
     render(PAGE, context! { style, page })
 }
 
+fn lines(lines: &[String]) -> TemplateValue {
+    lines.iter().map(|line| visible(line)).collect()
+}
+
 /// Returns the failures with a status, if there are any.
-fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateValue> {
+fn group(status: FailureStatus, summary: &CampaignSummary, notes: &Notes) -> Option<TemplateValue> {
     let failures = Some(of_status(summary, status)).filter(|failures| !failures.is_empty())?;
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
         context! {
@@ -56,7 +72,8 @@ fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateVal
             tone => if failure.counts { "violation" } else { "neutral" },
             sentence => visible(&failure.sentence),
             circumstances => visible(&describe_occurrences(failure, summary)),
-            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| example(run, summary))),
+            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| example(run, summary, notes))),
+            notes => lines(notes.of_failure(&failure.id)),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });
@@ -68,11 +85,11 @@ fn group(status: FailureStatus, summary: &CampaignSummary) -> Option<TemplateVal
     })
 }
 
-fn example(run: &FailingRun, summary: &CampaignSummary) -> TemplateValue {
+fn example(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
     let case = summary.cases.iter().find(|case| case.name == run.case);
     context! {
-        title => visible(&case.map_or_else(|| run.case.clone(), title)),
-        settings => case.map(settings),
+        title => visible(&case.map_or_else(|| run.case.clone(), |case| title(case, notes))),
+        settings => case.filter(|_| !notes.is_search).map(settings),
         seed => run.seed,
         sentence => visible(&run.sentence),
         command => visible(&run.command),
@@ -80,15 +97,15 @@ fn example(run: &FailingRun, summary: &CampaignSummary) -> TemplateValue {
     }
 }
 
-fn case(case: &CaseSummary, summary: &CampaignSummary) -> TemplateValue {
+fn case(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
     let (verdict, tone) = verdict(case, summary);
     let mut examples = failures_of(case, summary).flat_map(|failure| &failure.examples);
     context! {
         verdict,
         tone,
         name => visible(&case.name),
-        title => visible(&title(case)),
-        settings => settings(case),
+        title => visible(&title(case, notes)),
+        settings => (!notes.is_search).then(|| settings(case)),
         runs => runs(case),
         failing => words::grouped(case.failing),
         ok => words::grouped(case.ok),
@@ -131,7 +148,10 @@ fn flag<'a>(case: &'a CaseSummary, prefix: &str) -> Option<&'a str> {
 }
 
 /// Returns the system and the workload of a case, such as `etcd 3.5.21 · append`.
-fn title(case: &CaseSummary) -> String {
+fn title(case: &CaseSummary, notes: &Notes) -> String {
+    if notes.is_search {
+        return case.name.clone();
+    }
     let system = Some(&case.system).filter(|system| !system.is_empty());
     let system = system.unwrap_or(&case.name);
     flag(case, "--workload=").map_or_else(|| system.clone(), |workload| format!("{system} · {workload}"))

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
-use super::{STATUSES, describe_occurrences, heading, logged, of_status};
+use super::{Notes, STATUSES, describe_occurrences, heading, logged, of_status};
 use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
@@ -13,7 +13,18 @@ const FAILURES_MAX: usize = 10;
 /// Returns the closing lines of a campaign; `dir` is its directory as the user would write it. The last line is the
 /// verdict.
 pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
+    last_lines_with_notes(summary, dir, &Notes::default())
+}
+
+/// Like [`last_lines`], with notes.
+pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes) -> String {
     let mut text = String::new();
+    for (heading, lines) in &notes.sections {
+        let _ = writeln!(text, "{}:", logged(heading));
+        for line in lines {
+            let _ = writeln!(text, "  {}", logged(line));
+        }
+    }
     for status in STATUSES {
         let failures = of_status(summary, status);
         for failure in failures.iter().take(FAILURES_MAX) {
@@ -23,6 +34,9 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
                 continue;
             }
             let _ = writeln!(text, "  {}", logged(&failure.sentence));
+            for note in notes.of_failure(&failure.id) {
+                let _ = writeln!(text, "  {}", logged(note));
+            }
             if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
                 let _ = writeln!(text, "  repeat: {}", logged(&example.command));
             }

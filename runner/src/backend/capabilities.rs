@@ -182,6 +182,8 @@ pub(crate) struct SystemTraits {
     pub disk: DiskModel,
     /// True if the nodes were not started for this run, and so may hold the keys of another one.
     pub may_hold_old_data: bool,
+    /// True if a command builds the system before each run.
+    pub has_build: bool,
     /// True if the run is a function of its seed, and takes no more real time than it needs to compute.
     pub has_virtual_time: bool,
     /// The id of the property about the final reads.
@@ -211,6 +213,7 @@ impl SystemTraits {
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,
             may_hold_old_data: false,
+            has_build: false,
             has_virtual_time: false,
             final_reads_id: "final-reads",
             draw_schedule: crate::schedule::draw,

@@ -104,15 +104,20 @@ impl Campaign {
             let workers = on_threads(self.jobs.min(pending.len()), || execution.work(&queue));
             workers.into_iter().collect()
         });
-        for case in &self.cases {
-            // The link to the newest run means nothing among seeds, and copies of the directory would duplicate it.
-            let _ = std::fs::remove_file(execution.runs_dir.join(&case.name).join("latest"));
-            let _ = std::fs::remove_dir(execution.runs_dir.join(&case.name));
-        }
-        // Succeeds only if the directory is empty.
-        let _ = std::fs::remove_dir(&execution.runs_dir);
+        remove_empty_case_dirs(&execution.runs_dir, &self.plan);
         written.map(|()| lock(&execution.state).counts)
     }
+}
+
+/// Removes the directories of the cases that have kept no run.
+pub(crate) fn remove_empty_case_dirs(runs_dir: &Path, plan: &CampaignPlan) {
+    for case in &plan.cases {
+        // The link to the newest run means nothing among seeds, and copies of the directory would duplicate it.
+        let _ = std::fs::remove_file(runs_dir.join(&case.name).join("latest"));
+        let _ = std::fs::remove_dir(runs_dir.join(&case.name));
+    }
+    // Succeeds only if the directory is empty.
+    let _ = std::fs::remove_dir(runs_dir);
 }
 
 /// A campaign in progress.
@@ -234,7 +239,7 @@ impl Execution<'_> {
     }
 }
 
-fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
+pub(crate) fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
     CampaignRun {
         case: 0,
         seed: 0,
@@ -251,7 +256,7 @@ fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
 }
 
 /// Creates the record of a run without a report.
-fn harness_error(why: &str) -> CampaignRun {
+pub(crate) fn harness_error(why: &str) -> CampaignRun {
     CampaignRun {
         case: 0,
         seed: 0,

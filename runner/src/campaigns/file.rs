@@ -252,7 +252,7 @@ fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result
     })
 }
 
-fn accepted(table: AcceptedTable) -> Result<Accepted, Wrong> {
+pub(crate) fn accepted(table: AcceptedTable) -> Result<Accepted, Wrong> {
     let text = |value: Located<String>| not_empty(value.get_ref(), value.span());
     Ok(Accepted {
         failure: text(table.failure)?,
@@ -333,7 +333,7 @@ fn name(value: Option<Located<String>>) -> Result<Option<String>, Wrong> {
 }
 
 /// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.
-pub(super) fn plain(text: &str) -> String {
+pub(crate) fn plain(text: &str) -> String {
     let mut name = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

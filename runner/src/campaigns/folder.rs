@@ -30,7 +30,7 @@ pub const SHARDS_MAX: u64 = 10_000;
 pub const BLOCKS_MAX: u64 = 1_000_000_000_000;
 
 /// Largest size of a line in the log; that of a run is far shorter.
-const LINE_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const LINE_BYTES_MAX: u64 = 16 << 20;
 
 /// Largest number of operations, and of milliseconds, in one run, so that the sums over a campaign cannot overflow.
 const COUNT_MAX: u64 = 1 << 40;
@@ -87,7 +87,7 @@ pub enum FolderError {
     },
 }
 
-fn io_error(path: &Path) -> impl FnOnce(io::Error) -> FolderError {
+pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> FolderError {
     let path = path.to_owned();
     move |source| FolderError::System { path, source }
 }
@@ -166,7 +166,7 @@ fn lock_error(error: TryLockError, path: &Path, name: &Path) -> FolderError {
 }
 
 /// Removes the last line if it has no newline, which means that its write was interrupted.
-fn truncate_torn_line(log: &mut File) -> io::Result<()> {
+pub(crate) fn truncate_torn_line(log: &mut File) -> io::Result<()> {
     let length = log.metadata()?.len();
     let mut kept = length;
     let mut block = [0; 4096];
@@ -312,15 +312,17 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun>
     if run.ok.max(run.took_ms) > COUNT_MAX {
         return Err(InvalidRun::TooLarge);
     }
-    let stays_inside = |dir: &String| {
-        Path::new(dir)
-            .components()
-            .all(|part| matches!(part, Component::Normal(_)))
-    };
-    if !run.dir.iter().all(stays_inside) {
+    if !run.dir.iter().all(|dir| stays_inside(dir)) {
         return Err(InvalidRun::OutsideDirectory);
     }
     Ok(run)
+}
+
+/// Returns true if a relative path does not lead out of its directory.
+pub(crate) fn stays_inside(dir: &str) -> bool {
+    Path::new(dir)
+        .components()
+        .all(|part| matches!(part, Component::Normal(_)))
 }
 
 /// Copies the run directory `dir` from one campaign's directory into another's. Files are hard-linked where possible,

@@ -16,5 +16,6 @@ mod results;
 pub mod summary;
 
 pub use execute::{Campaign, RunCounts};
+pub(crate) use execute::{harness_error, remove_empty_case_dirs, run_record};
 pub(crate) use resolve::RESERVED;
 pub use results::{Results, Shards};

@@ -32,8 +32,6 @@ pub(crate) const RESERVED: [&str; 12] = [
 /// A case that can be run.
 #[derive(Debug)]
 pub(super) struct Case {
-    /// Name in files.
-    pub name: String,
     /// Settings, without a seed.
     pub settings: RunConfig,
     /// True if it runs in virtual time.
@@ -118,7 +116,6 @@ fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
     let test = settings.with_seed(1).test(&Registry::default());
     let test = test.map_err(|error| format!("{error:#}"))?;
     Ok(Case {
-        name: name.to_owned(),
         settings,
         is_simulated: test.has_virtual_time(),
     })

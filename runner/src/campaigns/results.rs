@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, Shard};
+use tribunal_reports::campaign::Notes;
 
 use super::cases::{Planned, runs};
 use super::folder::{self, Folder, FolderError, difference, load_plan};
 use super::matching::unused_acceptances;
 use super::summary::{Comparison, Tally};
+use crate::search::journal;
+use crate::search::summary::SearchSummary;
 
 /// The directory with the results of a campaign. No other process can write to it while this exists.
 #[derive(Debug)]
@@ -60,7 +63,7 @@ impl Results {
         runs(&self.plan).filter(|run| !self.done.contains(run)).collect()
     }
 
-    pub(super) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
+    pub(crate) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
         self.done.insert((run.case, run.seed));
         self.folder.append(run)
     }
@@ -74,8 +77,10 @@ impl Results {
         for (from, plan) in &shards.parts {
             let mut written = Ok(());
             let mut uncopied = Vec::new();
+            // A search may run a seed again with other settings, so one shard can have it twice.
+            let merged = self.done.clone();
             let read = folder::visit(from, plan, |mut run| {
-                if written.is_err() || self.done.contains(&(run.case, run.seed)) {
+                if written.is_err() || merged.contains(&(run.case, run.seed)) {
                     return;
                 }
                 if let Some(dir) = &run.dir
@@ -90,6 +95,9 @@ impl Results {
             self.problems
                 .extend(read.unwrap_or_else(|error| vec![error.to_string()]));
             self.problems.append(&mut uncopied);
+            if let Err(error) = journal::merge(from, self.path()) {
+                self.problems.push(error.to_string());
+            }
         }
         Ok(())
     }
@@ -99,13 +107,37 @@ impl Results {
     /// # Errors
     /// Returns an error if the results cannot be read or the reports cannot be written.
     pub fn summarize(&self, comparison: &Comparison<'_>, interrupted: bool) -> anyhow::Result<CampaignSummary> {
+        self.summarize_with_notes(comparison, interrupted)
+            .map(|(summary, _)| summary)
+    }
+
+    /// Like [`Results::summarize`], and also returns the notes that the reports show.
+    ///
+    /// # Errors
+    /// Returns an error if the results cannot be read or the reports cannot be written.
+    pub fn summarize_with_notes(
+        &self,
+        comparison: &Comparison<'_>,
+        interrupted: bool,
+    ) -> anyhow::Result<(CampaignSummary, Notes)> {
         let path = self.path();
+        let mut search = journal::read(path)?.map(SearchSummary::new);
         let mut tally = Tally::new(&self.plan);
-        let damaged = folder::visit(path, &self.plan, |run| tally.add(&run))?;
-        let summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
-        tribunal_reports::campaign::write_with_warnings(path, &summary, &self.warnings(&summary))
+        let damaged = folder::visit(path, &self.plan, |mut run| {
+            if let Some(search) = &mut search {
+                search.count(&mut run);
+            }
+            tally.add(&run);
+        })?;
+        if let Some(search) = &search {
+            tally.end_search(search.shortfall());
+        }
+        let mut summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
+        let mut notes = search.map(|search| search.annotate(&mut summary)).unwrap_or_default();
+        notes.add_warnings(self.warnings(&summary));
+        tribunal_reports::campaign::write_with_notes(path, &summary, &notes)
             .with_context(|| format!("cannot write the report in {}", path.display()))?;
-        Ok(summary)
+        Ok((summary, notes))
     }
 
     /// Returns warnings that do not affect the verdict: the `[[accepted]]` entries that match no failure of `summary`.

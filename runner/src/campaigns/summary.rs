@@ -29,6 +29,8 @@ pub struct Tally<'p> {
     plan: &'p CampaignPlan,
     cases: Vec<CaseSummary>,
     failures: BTreeMap<FailureKey, TrackedFailure>,
+    /// A failed coverage property of the campaign as a whole.
+    shortfall: Option<Property>,
 }
 
 /// A failure, and the runs that it was seen in.
@@ -101,7 +103,14 @@ impl<'p> Tally<'p> {
             plan,
             cases,
             failures: BTreeMap::new(),
+            shortfall: None,
         }
+    }
+
+    /// Ends the tally of a search, which plans no number of runs.
+    pub(super) fn end_search(&mut self, shortfall: Option<Property>) {
+        self.cases.iter_mut().for_each(|case| case.planned = case.runs);
+        self.shortfall = shortfall;
     }
 
     /// Adds a run.
@@ -183,7 +192,7 @@ impl<'p> Tally<'p> {
             Outcome::Fail => is_whole && property.class == PropertyClass::Coverage,
             Outcome::Pass | Outcome::Vacuous | Outcome::Error => false,
         });
-        verdicts.extend(rest.cloned());
+        verdicts.extend(rest.cloned().chain(self.shortfall.take()));
         for case in &mut self.cases {
             case.properties.sort_by(|one, other| one.id.cmp(&other.id));
         }

@@ -46,6 +46,8 @@ pub(crate) struct Extensions {
     /// Messages of the assertions that a run must exercise.
     required_assertions: Vec<String>,
     pub nemesis: NemesisTables,
+    #[cfg(feature = "bundled")]
+    pub search: crate::search::table::SearchTable,
     /// The faults that the file defines under its own names.
     pub faults: BTreeMap<String, NamedFault>,
 }
@@ -147,6 +149,10 @@ impl Extensions {
         let mut extensions =
             extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
         extensions.nemesis = NemesisTables::parse(&file.path, text, custom_faults)?;
+        #[cfg(feature = "bundled")]
+        {
+            extensions.search = crate::search::table::SearchTable::parse(&file.path, text, custom_faults)?;
+        }
         Ok(extensions)
     }
 

@@ -132,7 +132,7 @@ pub(crate) struct SequenceFile {
 }
 
 /// Parses `text` as a `T` and checks it.
-fn parse<T: for<'a> Deserialize<'a>, R>(
+pub(crate) fn parse<T: for<'a> Deserialize<'a>, R>(
     path: &Path,
     text: &str,
     check: impl FnOnce(T) -> Result<R, SpannedError>,

@@ -17,6 +17,8 @@ use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options, convergence};
 use tribunal_world_process::{DiskMode, Snapshots};
 
+#[cfg(feature = "bundled")]
+pub(crate) use self::nemesis::needs_volatile_disk;
 use crate::backend::{Capabilities, Defaults, Feature, SystemTraits};
 use crate::client::SystemClient;
 use crate::coverage::Aspect;

@@ -184,7 +184,7 @@ pub(super) fn check_custom_fault(
 }
 
 /// Bit rot changes the files of a node that is down, which works on any disk.
-fn needs_volatile_disk(kind: &FaultKind) -> bool {
+pub(crate) fn needs_volatile_disk(kind: &FaultKind) -> bool {
     kind.group() == "disk" && *kind != FaultKind::BitRot
 }
 

@@ -3,9 +3,11 @@
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
 use tribunal_history::{FaultKind, NodeId, Select};
+use tribunal_nemesis::Plan;
 
-use super::nemesis::{check_custom_fault, choose_disks};
+use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
 use crate::backend::{Capabilities, Feature, Leadership};
+use crate::nemesis::triggers::scenario::SCENARIO_FAULTS;
 use crate::nemesis::triggers::syntax::{Event, Target, Trigger};
 use crate::nemesis::triggers::{TriggerSet, may_target};
 use crate::spec::{OptionalRequest, RunSpec};
@@ -42,8 +44,16 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
             Some(reason) => spec.do_without(OptionalRequest::FileEvents, reason),
         }
     }
+    let is_usable = |(kind, _): &(FaultKind, u32)| capabilities.faults.contains(kind) && fits_cluster(*kind, spec);
+    set.scenario_faults = SCENARIO_FAULTS.into_iter().filter(is_usable).collect();
     spec.nemesis.triggers = set;
     Ok(())
+}
+
+/// Returns true if the cluster has enough nodes for this kind of fault.
+fn fits_cluster(kind: FaultKind, spec: &RunSpec) -> bool {
+    let plan = Plan::new(spec.seed, spec.cluster.nodes, [kind].into(), spec.time_limit);
+    !plan.applicable().is_empty()
 }
 
 fn parse(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
@@ -86,6 +96,17 @@ fn check(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> 
         kind.group() != "partition" || spec.nodes_max() > 1,
         "a single node has no links; raise --nodes"
     );
+    ensure!(
+        kind == FaultKind::Recorded || spec.spares() > 0 || fits_cluster(kind, spec),
+        "the cluster is too small for {kind}; raise --nodes"
+    );
+    ensure!(
+        kind != FaultKind::Upgrade || spec.cluster.upgrade_to.is_some(),
+        "pass the other version to --upgrade-to"
+    );
+    if needs_volatile_disk(&kind) {
+        choose_disks(spec, capabilities, true, false)?;
+    }
     let select = match trigger.target {
         Some(Target::Leader) => Select::Leader { otherwise: NodeId(1) },
         Some(Target::Majority) => Select::Majority { first: NodeId(1) },

@@ -25,6 +25,7 @@ use self::values::{
     FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, isolation, nodes, per_node, positive_duration,
     rate, size,
 };
+use crate::bursts::LoadShape;
 use crate::coverage::Aspect;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
@@ -88,6 +89,12 @@ pub struct RunConfig {
     /// Total operations per second [default: 200; 1000 for SQL; in simulation, chosen by the seed]
     #[arg(help_heading = CLIENTS, short, long, value_parser = rate)]
     pub(crate) rate: Option<f64>,
+    /// Shape of the load over time [default: steady]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_enum, value_name = "SHAPE")]
+    pub(crate) load: Option<LoadShape>,
+    /// Share of the `register` workload's writes that delete their key; needs etcd's API [default: 0]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=100), value_name = "PERCENT")]
+    pub(crate) deletes: Option<u32>,
     /// How long to run the workload under faults, such as `90` (seconds) or `5m` [default: 30s; 60s in simulation]
     #[arg(help_heading = FAULTS, visible_alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
@@ -117,7 +124,7 @@ pub struct RunConfig {
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     pub(crate) exclude: Vec<String>,
     /// Start a fault on an event, as in `kill before rename *.snap` or `pause on log became leader`. `crash-points`
-    /// finds the events and tries the rarest first. Can be repeated [default: the triggers of the system file]
+    /// finds the events and tries the rarest first, and `scenarios` starts random sequences of faults at them. Can be repeated [default: the triggers of the system file]
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
     #[serde(serialize_with = "as_lines")]
     pub(crate) trigger: Vec<String>,

@@ -155,7 +155,7 @@ mod tests {
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
-        lie=stale-read liveness-bound=1m5s min-ok=3 \
+        deletes=5 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \
         nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
         snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \
         upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation";

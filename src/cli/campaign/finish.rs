@@ -20,12 +20,19 @@ use tribunal_runner::run_dir::RunDir;
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
 pub struct FinishArgs {
-    /// Directory for the results; pass that of an interrupted campaign to resume it [default: a new one in --runs-dir]
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
+    #[command(flatten)]
+    results: ResultArgs,
+}
+
+/// The flags for results that `tribunal run` does not have.
+#[derive(Clone, Debug, Args)]
+pub struct ResultArgs {
+    /// Directory for the results; pass that of an interrupted campaign to resume it [default: a new one in --runs-dir]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
     /// Results of an earlier campaign; failures that it had are reported as known
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
@@ -45,10 +52,20 @@ pub struct FinishArgs {
     json: bool,
 }
 
+impl ResultArgs {
+    pub fn out(&self) -> Option<&Path> {
+        self.out.as_deref()
+    }
+}
+
 impl FinishArgs {
+    pub fn new(results: ResultArgs, runs_dir: PathBuf) -> Self {
+        Self { runs_dir, results }
+    }
+
     /// Opens the directory for the results of this campaign.
     pub fn open(&self, plan: CampaignPlan) -> Result<Results, Fatal> {
-        let path = match &self.out {
+        let path = match &self.results.out {
             Some(out) => out.clone(),
             None => RunDir::create(&self.runs_dir, &plan.name, &plan.started, plan.block)?
                 .path()
@@ -64,7 +81,9 @@ impl FinishArgs {
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
     /// error; a summary that cannot be read is an error.
     pub fn baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
-        let Some(dir) = &self.baseline else { return Ok(None) };
+        let Some(dir) = &self.results.baseline else {
+            return Ok(None);
+        };
         match CampaignSummary::load(&dir.join(pages::SUMMARY_FILE)) {
             Ok(summary) => Ok(Some(summary)),
             Err(RecordError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
@@ -87,35 +106,39 @@ impl FinishArgs {
     pub fn finish(&self, results: &Results, baseline: Option<&CampaignSummary>, is_interrupted: bool) -> Exit {
         let comparison = Comparison {
             baseline,
-            only_new: self.only_new,
+            only_new: self.results.only_new,
             today: &jiff::Timestamp::now().strftime("%Y-%m-%d").to_string(),
             policy: &ExitPolicy {
-                fail_on: self.fail_on.iter().copied().collect(),
+                fail_on: self.results.fail_on.iter().copied().collect(),
                 expect_fail: false,
             },
         };
-        let summary = results.summarize(&comparison, is_interrupted)?;
+        let (summary, notes) = results.summarize_with_notes(&comparison, is_interrupted)?;
         for warning in results.warnings(&summary) {
             say!("warning: {warning}");
         }
         // Shards leave the annotations to the merge, so that they appear once.
         if results.plan().shard.of == 1 {
-            on_github(&summary);
+            on_github(&summary, results.path());
         }
-        if self.out.is_none() {
+        if self.results.out.is_none() {
             crate::cli::results::update_index(&self.runs_dir);
         }
-        if self.json {
+        if self.results.json {
             output::record(&summary);
         } else {
-            terminal::closing(&pages::last_lines(&summary, &results.path().display().to_string()));
+            terminal::closing(&pages::last_lines_with_notes(
+                &summary,
+                &results.path().display().to_string(),
+                &notes,
+            ));
         }
         Ok(summary.exit_code)
     }
 }
 
 /// In a job of GitHub Actions, writes annotations and the summary of the step.
-fn on_github(summary: &CampaignSummary) {
+fn on_github(summary: &CampaignSummary, dir: &Path) {
     if std::env::var_os("GITHUB_ACTIONS").is_none_or(|is_there| is_there != "true") {
         return;
     }
@@ -124,7 +147,7 @@ fn on_github(summary: &CampaignSummary) {
         return;
     };
     let file = std::fs::OpenOptions::new().append(true).create(true).open(&path);
-    let written = file.and_then(|mut file| file.write_all(pages::markdown(summary).as_bytes()));
+    let written = file.and_then(|mut file| file.write_all(&std::fs::read(dir.join("summary.md"))?));
     if let Err(error) = written {
         say!(
             "warning: cannot write the step summary to {}: {error}",

@@ -1,6 +1,7 @@
 //! `tribunal campaign`: executes every run that a file describes, and reports which failures are new.
 
 mod finish;
+pub(super) mod search;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -13,6 +13,7 @@ use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, WorldError};
 
 use crate::backend::ActiveRun;
+use crate::bursts::LoadControl;
 use crate::evidence::{self, Snapshots};
 use crate::fault::RegistryTarget;
 use crate::holdings::NodeDumps;
@@ -109,10 +110,15 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
         triggers: None,
     };
     let target = world.target();
-    let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
+    let load = Arc::new(LoadControl::new(run.spec, run.recorder));
+    let triggers = RunningTriggers::start(run, cluster, &load, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::handle);
     match prepare_workload(run.spec).await {
-        Ok(()) => Phases::of(run, &world).run(run.schedule, seen).await,
+        Ok(()) => {
+            let mut phases = Phases::of(run, &world);
+            phases.load = Some(load);
+            phases.run(run.schedule, seen).await;
+        }
         Err(error) => {
             seen.harness_errors.push(error.to_string());
             run.stop.store(true, Ordering::SeqCst);

@@ -224,6 +224,7 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
         traits.protocol = Protocol::Messages;
     }
     traits.has_configured_client = true;
+    traits.has_build = file.build.is_some();
     // The run reports a mistake in the file.
     let compose = file.details().ok().and_then(|details| details.compose);
     traits.node_names = compose.map(|compose| compose.services).unwrap_or_default();

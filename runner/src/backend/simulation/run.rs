@@ -224,6 +224,7 @@ fn simulate(
             Ok(()) => {
                 seen.started = true;
                 let phases = Phases {
+                    load: None,
                     spec,
                     world: &world,
                     recorder,

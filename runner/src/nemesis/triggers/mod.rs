@@ -3,6 +3,7 @@
 mod engine;
 mod points;
 pub(crate) mod record;
+pub(crate) mod scenario;
 mod search;
 mod sensors;
 pub(crate) mod syntax;
@@ -13,14 +14,16 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use tribunal_history::{Fault, NodeId, Record as _, Select, Step};
+use tribunal_history::{Fault, FaultKind, NodeId, Record as _, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
 use tribunal_world_process::{Cluster, Harness};
 
 use self::engine::{TriggerConfig, TriggerEngine};
-use self::syntax::{Event, Trigger};
+use self::scenario::ScenarioLimits;
+use self::syntax::{Event, Trigger, drawn_fault};
 use crate::RunError;
-use crate::backend::ActiveRun;
+use crate::backend::{ActiveRun, Leadership};
+use crate::bursts::LoadControl;
 use crate::spec::RunSpec;
 
 /// Interval at which the cluster is checked for events.
@@ -36,6 +39,8 @@ pub(crate) struct TriggerSet {
     pub is_observed: bool,
     /// True if the nodes get disks on which their file operations can be seen.
     pub needs_disks: bool,
+    /// The faults that generated scenarios may use, with their weights.
+    pub scenario_faults: Vec<(FaultKind, u32)>,
 }
 
 impl TriggerSet {
@@ -75,7 +80,12 @@ pub(crate) struct RunningTriggers {
 
 impl RunningTriggers {
     /// Starts to observe the cluster, if the test has triggers. `may_hit` tells whether a fault may hit a node.
-    pub fn start(run: ActiveRun<'_>, cluster: &Cluster, may_hit: impl Fn(&Fault, NodeId) -> bool) -> Option<Self> {
+    pub fn start(
+        run: ActiveRun<'_>,
+        cluster: &Cluster,
+        load: &Arc<LoadControl>,
+        may_hit: impl Fn(&Fault, NodeId) -> bool,
+    ) -> Option<Self> {
         let (spec, set, nodes) = (run.spec, &run.spec.nemesis.triggers, cluster.hosts());
         if set.is_empty() {
             return None;
@@ -90,6 +100,26 @@ impl RunningTriggers {
         );
         let spares_leader = |trigger: &Trigger| !may_target(spec, &trigger.fault, &leader);
         let kill = Fault::Kill { select: Select::All };
+        let may_kill_all = may_target(spec, &kill, &Select::All) && may_target(spec, &kill, &majority);
+        // The engine chooses targets by the rules for a kill, so it leaves out faults with stricter rules.
+        let follows_kill = |(kind, _): &(FaultKind, u32)| {
+            drawn_fault(*kind, 0).is_some_and(|fault| {
+                let selects = [&leader, &majority];
+                nodes
+                    .iter()
+                    .all(|node| may_hit(&fault, *node) || !may_hit(&kill, *node))
+                    && selects
+                        .iter()
+                        .all(|select| may_target(spec, &fault, select) || !may_target(spec, &kill, select))
+            })
+        };
+        let generates = set.triggers.iter().any(|trigger| trigger.generates_scenarios);
+        let generated = generates.then(|| ScenarioLimits {
+            faults: set.scenario_faults.iter().copied().filter(follows_kill).collect(),
+            is_replicated: nodes.len() > 1,
+            may_kill_all,
+            may_hit_leader: spec.system.leadership != Leadership::Unknown && may_target(spec, &kill, &leader),
+        });
         let config = TriggerConfig {
             triggers: set.triggers.clone(),
             steps: set.steps.clone(),
@@ -97,14 +127,20 @@ impl RunningTriggers {
             permitted: set.triggers.iter().map(permitted).collect(),
             spares_leader: set.triggers.iter().map(spares_leader).collect(),
             nodes,
-            may_kill_all: may_target(spec, &kill, &Select::All) && may_target(spec, &kill, &majority),
+            may_kill_all,
+            generated,
             is_volatile: spec.disk().loses_unsynced_writes(),
             interval: spec.config.nemesis_interval,
             // An election takes up to two timeouts, and may have to be repeated after a split vote.
             failover: spec.cluster.election_timeout * 5,
             ok_min: spec.checks.ok_min,
         };
-        let engine = Arc::new(TriggerEngine::new(config, cluster.observer(), run.recorder.clone()));
+        let engine = Arc::new(TriggerEngine::new(
+            config,
+            cluster.observer(),
+            run.recorder.clone(),
+            Arc::clone(load),
+        ));
         let reader = Arc::downgrade(&engine);
         run.logs.subscribe(move |line| match reader.upgrade() {
             Some(engine) => {

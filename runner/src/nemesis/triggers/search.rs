@@ -1,7 +1,4 @@
-//! The search for crash points: which nodes crash at a point, and which crashes follow while they recover.
-//!
-//! Replicas hide what one node loses, so a single crash rarely shows a bug. The search therefore cycles through a few
-//! scenarios that leave the cluster with as little redundancy as the protocol allows.
+//! The search for crash points: which scenario comes next, and at which points it interrupts a recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,63 +7,7 @@ use rand::Rng;
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
 use super::points::{CrashPointCounts, LOG_EVERY, is_destructive, is_log};
-use super::syntax::Target;
-
-/// The moment of a crash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CrashTiming {
-    /// A crash point.
-    Point,
-    /// The restart of a node, before it has caught up.
-    Restart,
-    /// A moment shortly after a restarted node has received its backlog, while it applies it at full speed.
-    CatchUp,
-}
-
-/// One crash of a scenario.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ScenarioCrash {
-    pub cue: CrashTiming,
-    pub target: Target,
-    /// True if the nodes stay down until the others have moved on without them.
-    pub is_long: bool,
-}
-
-const fn crash(cue: CrashTiming, target: Target, is_long: bool) -> ScenarioCrash {
-    ScenarioCrash { cue, target, is_long }
-}
-
-/// The first crash of a scenario hits a healthy cluster, and each further one interrupts the recovery.
-const SCENARIOS: [&[ScenarioCrash]; 5] = {
-    use CrashTiming::{CatchUp, Point, Restart};
-    use Target::{All, Node, Other};
-    [
-        &[crash(Point, Node, false), crash(Point, Node, false)],
-        &[
-            crash(Point, Node, true),
-            crash(CatchUp, Node, true),
-            crash(CatchUp, Node, true),
-            crash(CatchUp, Node, false),
-        ],
-        &[crash(Point, All, false), crash(Point, All, false)],
-        // A lagging node is needed for the quorum, crashes as it catches up, and returns without its leader.
-        &[
-            crash(Point, Node, true),
-            crash(Restart, Other, true),
-            crash(Point, All, false),
-            crash(Restart, Other, true),
-        ],
-        // A node that has just caught up must pass on what it received.
-        &[
-            crash(Point, Node, true),
-            crash(Point, Other, true),
-            crash(Restart, Other, true),
-        ],
-    ]
-};
-
-/// Largest number of faults before the cluster is left to recover.
-pub(super) const FAULTS_IN_A_ROW: usize = 4;
+use super::scenario::{CRASH_SCENARIOS, ScenarioLimits, ScenarioStep};
 
 /// In a recovery, the moment after a rename or a delete on a restarted node is tried this many times as often as another
 /// point.
@@ -86,10 +27,12 @@ pub(super) struct CrashPointSearch {
     /// The scenarios that remain of this cycle. The last one is the current one.
     cycle: Vec<usize>,
     /// Number of recoveries of each scenario in which a point was awaited.
-    recoveries: [u64; SCENARIOS.len()],
+    recoveries: [u64; CRASH_SCENARIOS.len()],
     /// Number of times that each point was tried, or awaited in vain, in the recoveries of each scenario.
     turns: BTreeMap<(usize, RecoveryPoint), u64>,
     awaited: Option<AwaitedPoints>,
+    /// If scenarios are generated, their limits and the current one. They share the counts of the first fixed scenario.
+    generated: Option<(ScenarioLimits, Vec<ScenarioStep>)>,
 }
 
 /// The points at which the current recovery is interrupted. Points that were unknown when it began count too.
@@ -110,21 +53,35 @@ impl CrashPointSearch {
                 (true, true) => &[1, 2, 3, 4],
             },
             cycle: Vec::new(),
-            recoveries: [0; SCENARIOS.len()],
+            recoveries: [0; CRASH_SCENARIOS.len()],
             turns: BTreeMap::new(),
             awaited: None,
+            generated: None,
         };
         search.advance(rng);
         search
+    }
+
+    /// Creates a search that generates each of its scenarios.
+    pub fn generating(limits: ScenarioLimits, rng: &mut impl Rng) -> Self {
+        let first = limits.generate(rng);
+        Self {
+            generated: Some((limits, first)),
+            ..Self::new(false, false, rng)
+        }
     }
 
     fn scenario(&self) -> usize {
         self.cycle.last().copied().unwrap_or_default()
     }
 
-    /// Returns the crash that follows `count` earlier ones in the current scenario.
-    pub fn crash(&self, count: usize) -> Option<ScenarioCrash> {
-        SCENARIOS[self.scenario()].get(count).copied()
+    /// Returns the step that follows `count` earlier ones in the current scenario.
+    pub fn step(&self, count: usize) -> Option<ScenarioStep> {
+        let generated = self.generated.as_ref().map(|(_, steps)| steps.as_slice());
+        generated
+            .unwrap_or(CRASH_SCENARIOS[self.scenario()])
+            .get(count)
+            .copied()
     }
 
     /// Moves on to the next scenario.
@@ -132,6 +89,9 @@ impl CrashPointSearch {
         // Points that did not occur make way for others.
         for place in self.awaited.take().into_iter().flat_map(|awaited| awaited.armed) {
             self.count_turn(place);
+        }
+        if let Some((limits, steps)) = &mut self.generated {
+            *steps = limits.generate(rng);
         }
         self.cycle.pop();
         if self.cycle.is_empty() {
@@ -191,6 +151,8 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::super::points::PointCounts;
+    use super::super::scenario::FAULTS_IN_A_ROW;
+    use super::super::syntax::Target;
     use super::*;
 
     /// Returns the targets of each scenario of one cycle.
@@ -198,7 +160,7 @@ mod tests {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut search = CrashPointSearch::new(is_replicated, may_kill_all, &mut rng);
         let targets = |_| {
-            let crashes = (0..).map_while(|count| search.crash(count));
+            let crashes = (0..).map_while(|count| search.step(count));
             let targets = crashes.map(|crash| crash.target).collect();
             search.advance(&mut rng);
             targets

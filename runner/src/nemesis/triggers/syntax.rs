@@ -5,19 +5,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use regex_lite::Regex;
-use tribunal_history::{Fault, FaultKind};
-use tribunal_nemesis::fault_name;
+use tribunal_history::{Fault, FaultKind, Needs};
+use tribunal_nemesis::{Plan, fault_name};
 
 use crate::fault::on_nodes;
 
-/// The built-in faults that a trigger can start. The others have parameters, which only a step of a sequence can set.
-const FAULTS: [FaultKind; 5] = [
-    FaultKind::Kill,
-    FaultKind::Pause,
-    FaultKind::Isolate,
-    FaultKind::IsolateInbound,
-    FaultKind::IsolateOutbound,
-];
+/// The trigger that generates scenarios from several kinds of fault.
+const SCENARIOS: &str = "scenarios";
 
 const OPERATIONS: [&str; 6] = ["create", "write", "truncate", "sync", "rename", "delete"];
 
@@ -44,6 +38,8 @@ pub(crate) struct Trigger {
     /// True if it fires only on a node that is recovering from a triggered fault.
     pub is_in_recovery: bool,
     pub event: Event,
+    /// True if its crash points start generated scenarios.
+    pub generates_scenarios: bool,
 }
 
 /// The nodes that a triggered fault hits.
@@ -90,9 +86,12 @@ pub(crate) enum SyntaxError {
     #[error("a trigger is one line of at most {LENGTH_MAX} bytes")]
     TooLong,
     #[error(
-        "expected {known} at the start, found {found:?}; for example, `kill before rename *.snap` or `crash-points`"
+        "expected {known} or another fault at the start, found {found:?}; for example, `kill before rename *.snap`, \
+         `crash-points` or `scenarios`"
     )]
     Fault { found: String, known: String },
+    #[error("{0} cannot hit the node of an event; use a sequence with a step that has `when`")]
+    FixedTarget(FaultKind),
     #[error("expected a time of up to 1h after `{keyword}`, such as 500ms, found {found:?}")]
     Time { keyword: String, found: String },
     #[error("crash points are tried in recoveries anyway; remove `in-recovery`")]
@@ -129,6 +128,23 @@ impl Trigger {
     }
 }
 
+/// Returns a fault of this kind with parameters from the seed, or `None` if a trigger cannot choose its target.
+pub(super) fn drawn_fault(kind: FaultKind, seed: u64) -> Option<Fault> {
+    // Damage must stay on one minority of the nodes, and membership changes follow their own cycle.
+    if kind.declaration().needs == Needs::FaultyMinority || ["member-grow", "member-shrink"].contains(&kind.name()) {
+        return None;
+    }
+    on_nodes(kind).or_else(|| {
+        // Five nodes are enough for every kind. The trigger replaces the target.
+        let plan = Plan::new(seed, 5, [kind].into(), Duration::from_secs(10));
+        tribunal_nemesis::draw(&plan)
+            .steps
+            .into_iter()
+            .map(|step| step.fault)
+            .next()
+    })
+}
+
 /// Splits off the first word.
 fn word(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
@@ -154,18 +170,20 @@ impl Trigger {
     /// Parses a trigger whose fault is a built-in one, or has one of the `custom` names.
     pub fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
         let (name, mut rest) = match check_line(text)? {
-            "crash-points" => ("kill", "at crash-points"),
+            "crash-points" | SCENARIOS => ("kill", "at crash-points"),
             text => word(text),
         };
-        let built_in = FAULTS.into_iter().find(|kind| kind.name() == name);
-        let fault = match custom.contains(&name) {
-            true => Some(Fault::Recorded { name: name.to_owned() }),
-            false => built_in.and_then(on_nodes),
+        let fault = match FaultKind::ALL.into_iter().find(|kind| kind.name() == name) {
+            _ if custom.contains(&name) => Fault::Recorded { name: name.to_owned() },
+            Some(kind) => drawn_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
+            None => {
+                let (found, known) = (
+                    name.to_owned(),
+                    [&["kill", "pause", "isolate"], custom].concat().join(", "),
+                );
+                return Err(SyntaxError::Fault { found, known });
+            }
         };
-        let fault = fault.ok_or_else(|| SyntaxError::Fault {
-            found: name.to_owned(),
-            known: [&FAULTS.map(FaultKind::name)[..], custom].concat().join(", "),
-        })?;
         let (mut target, mut duration, mut delay) = (None, None, None);
         let (mut is_once, mut is_in_recovery) = (false, false);
         loop {
@@ -201,7 +219,7 @@ impl Trigger {
         if is_in_recovery && matches!(event, Event::CrashPoints) {
             return Err(SyntaxError::CrashPointsInRecovery);
         }
-        let hits_one_node = !matches!(fault.kind(), FaultKind::Kill | FaultKind::Recorded);
+        let hits_one_node = !matches!(fault.kind(), FaultKind::Kill | FaultKind::Restart | FaultKind::Recorded);
         if hits_one_node && matches!(target, Some(Target::Majority | Target::All)) {
             return Err(SyntaxError::TooManyNodes(fault.kind()));
         }
@@ -213,6 +231,7 @@ impl Trigger {
             is_once,
             is_in_recovery,
             event,
+            generates_scenarios: text.trim() == SCENARIOS,
         })
     }
 }
@@ -269,6 +288,9 @@ fn file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.generates_scenarios {
+            return f.write_str(SCENARIOS);
+        }
         f.write_str(fault_name(&self.fault))?;
         if let Some((name, _)) = TARGETS.iter().find(|(_, target)| Some(*target) == self.target) {
             write!(f, " {name}")?;
@@ -340,6 +362,9 @@ mod tests {
             "isolate-inbound node on catch-up",
             "kill after 22nd write *",
             "wipe majority on restart",
+            "restart on catch-up",
+            "link-delay leader for 2s on leader-change",
+            "scenarios",
             "kill other in-recovery on restart",
             "kill on log-kind # became leader",
         ] {
@@ -352,7 +377,8 @@ mod tests {
     fn mistakes_name_the_remedy() {
         for (text, remedy) in [
             ("before sync", "expected kill, pause"),
-            ("wipes on restart", "isolate-outbound, wipe at the start"),
+            ("wipes on restart", "isolate, wipe or another fault at the start"),
+            ("bit-rot on restart", "use a sequence"),
             ("kill", "events are"),
             ("kill for soon on restart", "such as 500ms"),
             ("kill before fsync", "expected create, write"),

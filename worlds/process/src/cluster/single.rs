@@ -39,7 +39,7 @@ impl SingleNode {
         if let System::Builtin(builtin) = &mut config.system {
             builtin.disk = DiskMode::Real;
         }
-        let (monitor, _) = Cluster::open(config, NetworkMode::Proxy, Arc::new(NoRecorder))?;
+        let (monitor, _) = Cluster::open(config, NetworkMode::Proxy, Arc::new(NoRecorder), None)?;
         Ok(Self(Cluster {
             layout: Arc::clone(&monitor.supervisor.layout),
             target: ClusterTarget::new(monitor),

@@ -3,40 +3,45 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use tribunal_history::{Fault, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::{Firing, Triggers};
 
 use super::{ClusterHealth, EngineState, FaultBurst, MARGIN, PendingFault, RESPONSE_MAX, TriggerEngine, step_name};
 use crate::nemesis::triggers::record::FiringRecord;
-use crate::nemesis::triggers::search::CrashTiming;
-use crate::nemesis::triggers::syntax::{Event, Target, Trigger};
+use crate::nemesis::triggers::scenario::Cue;
+use crate::nemesis::triggers::syntax::{Event, Target, Trigger, drawn_fault};
 
 /// Duration of a short crash of the search.
 const SHORT_CRASH: Duration = Duration::from_millis(100);
 
+/// Time for which a step of a scenario pauses the clients: long enough for a node to restart and catch up.
+const LOAD_PAUSE: Duration = Duration::from_millis(1_500);
+
 impl EngineState {
     /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
-    fn make_concrete(&self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
+    fn make_concrete(&mut self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
         let mut concrete = trigger.clone();
-        let is_kill = trigger.fault.kind() == FaultKind::Kill;
+        let step = self.search.step(self.episode().0.len()).filter(|_| trigger.is_search());
+        let kind = step.and_then(|step| step.fault).unwrap_or(trigger.fault.kind());
+        if kind != trigger.fault.kind() || crate::fault::on_nodes(kind).is_none() {
+            concrete.fault = drawn_fault(kind, self.rng.random()).unwrap_or(concrete.fault);
+        }
+        concrete.generates_scenarios = false;
+        let is_kill = matches!(kind, FaultKind::Kill | FaultKind::Restart);
         let mut duration = if is_kill { MARGIN } else { self.config.failover };
-        if let Some(crash) = self
-            .search
-            .crash(self.episode().0.len())
-            .filter(|_| trigger.is_search())
-        {
-            concrete.event = match (&pending.point, crash.cue) {
+        if let Some(step) = step {
+            concrete.event = match (&pending.point, step.cue) {
                 (Some(point), _) => point.parse().unwrap_or(Event::CrashPoints),
-                (None, CrashTiming::CatchUp) => Event::CatchUp,
+                (None, Cue::CatchUp) => Event::CatchUp,
+                (None, Cue::LeaderChange) => Event::LeaderChange,
                 (None, _) => Event::Restart,
             };
             concrete.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
             concrete.is_in_recovery = self.episode().1.contains(&pending.node);
-            concrete.target = trigger
-                .target
-                .or((crash.target != Target::Node).then_some(crash.target));
-            duration = if is_kill && !crash.is_long {
+            concrete.target = trigger.target.or((step.target != Target::Node).then_some(step.target));
+            duration = if is_kill && !step.is_long {
                 SHORT_CRASH
             } else {
                 self.config.failover
@@ -224,6 +229,13 @@ impl Triggers for TriggerEngine {
         if let (true, ClusterHealth::Disturbed(episode)) = (is_own, &mut state.phase) {
             episode.active = episode.active.saturating_sub(1);
             episode.recovering.extend(nodes);
+            if state
+                .search
+                .step(episode.fired.len())
+                .is_some_and(|step| step.pauses_load)
+            {
+                state.load.pause_for(LOAD_PAUSE);
+            }
             (episode.since, episode.ok_before) = (since, state.recorder.counts().ok);
         }
         // The traps must be in place before the nodes restart.

@@ -7,7 +7,7 @@ mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
@@ -19,9 +19,11 @@ use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
 use super::points::LOG_PREFIX;
 use super::record::{TriggerCount, TriggerRecord};
-use super::search::{CrashPointSearch, CrashTiming, FAULTS_IN_A_ROW};
+use super::scenario::{Cue, FAULTS_IN_A_ROW, ScenarioLimits};
+use super::search::CrashPointSearch;
 use super::sensors::{EventDetector, Observation};
 use super::syntax::{Event, Target, Trigger};
+use crate::bursts::LoadControl;
 use crate::recorder::Recorder;
 
 /// Time at the start of a run in which crash points are only learned, and at its end in which nothing fires.
@@ -65,6 +67,8 @@ pub(super) struct TriggerConfig {
     pub spares_leader: Vec<bool>,
     /// True if a majority or all of the nodes may be down at once.
     pub may_kill_all: bool,
+    /// The limits of generated scenarios, if a trigger asks for those.
+    pub generated: Option<ScenarioLimits>,
     /// False if the disks only observe, and a kill must lose nothing.
     pub is_volatile: bool,
     /// Time between the recovery from a trigger's fault and its next one.
@@ -82,6 +86,7 @@ struct EngineState {
     config: TriggerConfig,
     observer: Observer,
     recorder: Recorder,
+    load: Arc<LoadControl>,
     sensors: EventDetector,
     rng: ChaCha8Rng,
     /// The first and the last moment at which triggers fire; `None` while they are closed.
@@ -166,7 +171,7 @@ struct PendingFault {
 }
 
 impl TriggerEngine {
-    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder) -> Self {
+    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder, load: Arc<LoadControl>) -> Self {
         let own = config.triggers.iter().map(ToString::to_string);
         let mut names: Vec<String> = own.collect();
         for name in config.steps.iter().map(|(step, event)| step_name(step, event)) {
@@ -189,12 +194,16 @@ impl TriggerEngine {
         let mut searches = config.triggers.iter().filter(|trigger| trigger.is_search());
         let has_scenarios = config.nodes.len() > 1 && searches.all(chooses_kills);
         Self(Mutex::new(EngineState {
-            search: CrashPointSearch::new(has_scenarios, config.may_kill_all, &mut rng),
+            search: match config.generated.clone() {
+                Some(limits) => CrashPointSearch::generating(limits, &mut rng),
+                None => CrashPointSearch::new(has_scenarios, config.may_kill_all, &mut rng),
+            },
             favored: config.nodes.choose(&mut rng).copied(),
             rng,
             config,
             observer,
             recorder,
+            load,
             sensors: EventDetector::default(),
             span: None,
             phase: ClusterHealth::Healthy(Duration::ZERO),
@@ -309,10 +318,11 @@ impl EngineState {
                     let moment = RecoveryState::Recovery { is_restarted };
                     let is_next = is_restarted && episode.focus == Some(node);
                     if is_search {
-                        match self.search.crash(episode.fired.len())?.cue {
-                            CrashTiming::Point => {}
-                            CrashTiming::Restart => return is_next.then_some((index, &Event::Restart, moment)),
-                            CrashTiming::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
+                        match self.search.step(episode.fired.len())?.cue {
+                            Cue::Point => {}
+                            Cue::Restart => return is_next.then_some((index, &Event::Restart, moment)),
+                            Cue::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
+                            Cue::LeaderChange => return Some((index, &Event::LeaderChange, moment)),
                         }
                     }
                     let fits = if matches!(trigger.event, Event::Restart) {
@@ -415,8 +425,8 @@ impl EngineState {
 
     fn fire(&mut self, index: usize, node: NodeId, mut description: String, point: Option<String>, trap: Option<Trap>) {
         let trigger = self.config.triggers.get(index);
-        let cue = self.search.crash(self.episode().0.len()).map(|crash| crash.cue);
-        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(CrashTiming::CatchUp);
+        let cue = self.search.step(self.episode().0.len()).map(|step| step.cue);
+        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(Cue::CatchUp);
         let drawn = is_catch_up.then(|| Duration::from_millis(self.rng.random_range(CATCH_UP_DELAYS_MS)));
         let delay = trigger.and_then(|trigger| trigger.delay).or(drawn).unwrap_or_default();
         if !delay.is_zero() {
@@ -449,8 +459,8 @@ impl EngineState {
         let (ClusterHealth::Disturbed(episode), Some((opened, end))) = (&mut self.phase, self.span) else {
             return;
         };
-        let next = self.search.crash(episode.fired.len());
-        if episode.is_open(self.config.may_kill_all) && next.is_some_and(|crash| crash.cue == CrashTiming::Point) {
+        let next = self.search.step(episode.fired.len());
+        if episode.is_open(self.config.may_kill_all) && next.is_some_and(|step| step.cue == Cue::Point) {
             let rare = ok / 50 + 3 * self.record.firings.len() as u64;
             self.search.await_points(&self.record.points, rare, &mut self.rng);
         }

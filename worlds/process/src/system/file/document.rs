@@ -126,6 +126,9 @@ pub struct Document {
     #[serde(default, rename = "sequence")]
     #[schemars(skip)]
     _sequence: IgnoredAny,
+    #[serde(default, rename = "search")]
+    #[schemars(skip)]
+    _search: IgnoredAny,
 }
 
 fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<dyn HostKind>> {

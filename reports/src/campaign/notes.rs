@@ -1,0 +1,44 @@
+//! Text that the reports of a campaign show besides its summary.
+
+use std::collections::BTreeMap;
+
+/// Warnings, remarks on single failures, and further sections.
+#[derive(Clone, Debug, Default)]
+pub struct Notes {
+    pub(super) warnings: Vec<String>,
+    failures: BTreeMap<String, Vec<String>>,
+    pub(super) sections: Vec<(String, Vec<String>)>,
+    /// True if the cases are the strategies of a search, which differ in their names and not in their flags.
+    pub(super) is_search: bool,
+}
+
+impl Notes {
+    /// Creates empty notes for the campaign of a search.
+    pub fn of_search() -> Self {
+        Self {
+            is_search: true,
+            ..Self::default()
+        }
+    }
+
+    /// Adds warnings, which the page shows below the verdict.
+    pub fn add_warnings(&mut self, warnings: impl IntoIterator<Item = String>) {
+        self.warnings.extend(warnings);
+    }
+
+    /// Adds a line to the failure with this ID.
+    pub fn add_to_failure(&mut self, id: &str, line: String) {
+        self.failures.entry(id.to_owned()).or_default().push(line);
+    }
+
+    /// Adds a section after the failures, unless it has no lines.
+    pub fn add_section(&mut self, heading: &str, lines: Vec<String>) {
+        if !lines.is_empty() {
+            self.sections.push((heading.to_owned(), lines));
+        }
+    }
+
+    pub(super) fn of_failure(&self, id: &str) -> &[String] {
+        self.failures.get(id).map_or(&[], Vec::as_slice)
+    }
+}

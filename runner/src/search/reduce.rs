@@ -1,0 +1,166 @@
+//! Makes the test of a failure smaller, one setting at a time, and measures how often it repeats the failure.
+//!
+//! Each simplification gets one try. A rare failure therefore keeps settings that it does not need, but every
+//! reported test has shown it at least once. `tribunal shrink` goes on to remove single faults.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tribunal_history::campaign::FailingRun;
+use tribunal_world_process::DiskMode;
+
+use super::draw::{DrawnTest, TestSettings, fault_list};
+use super::journal::SmallestTest;
+use super::space::SearchSpace;
+
+/// Number of times that the smallest test is repeated.
+const REPEATS: u32 = 4;
+
+/// Tests are not shortened below this, which leaves room for a fault and a recovery.
+const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
+
+/// The work on one failure.
+pub(super) struct Reduction {
+    pub smallest: SmallestTest,
+    best: DrawnTest,
+    /// The names of the simplifications that lost the failure.
+    failed: BTreeSet<String>,
+    running: Option<FollowUp>,
+    /// Number of tests so far.
+    pub tests: u32,
+}
+
+/// The purpose of a test.
+enum FollowUp {
+    Simplification(String),
+    Repetition,
+}
+
+impl Reduction {
+    pub fn new(failure: String, test: DrawnTest, run: FailingRun) -> Self {
+        Self {
+            smallest: SmallestTest {
+                failure,
+                run,
+                features: test.features.clone(),
+                simplifications: 0,
+                tries: 0,
+                repeats: 0,
+            },
+            best: test,
+            failed: BTreeSet::new(),
+            running: None,
+            tests: 0,
+        }
+    }
+
+    pub fn time_limit(&self) -> Duration {
+        self.best.test.time_limit()
+    }
+
+    /// Returns the next test, or `None` if one is in progress or nothing is left to do. In a `hurry`, it only repeats.
+    pub fn next(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
+        if self.running.is_some() {
+            return None;
+        }
+        let candidates = if hurry {
+            Vec::new()
+        } else {
+            simplifications(&self.best.settings, space)
+        };
+        for (name, settings) in candidates {
+            if self.failed.contains(&name) {
+                continue;
+            }
+            match space.resolve(self.best.case, settings) {
+                Ok(test) => {
+                    self.running = Some(FollowUp::Simplification(name));
+                    return Some(test);
+                }
+                // The other settings need this one.
+                Err(_) => self.failed.insert(name),
+            };
+        }
+        self.running = (self.smallest.tries < REPEATS).then_some(FollowUp::Repetition);
+        self.running.as_ref().map(|_| self.best.clone())
+    }
+
+    /// Takes the result of the test in progress: its run if it showed the failure. Returns true if that run is now
+    /// the smallest.
+    pub fn finish(&mut self, test: DrawnTest, shown: Option<FailingRun>) -> bool {
+        self.tests += 1;
+        match (self.running.take(), shown) {
+            (None | Some(FollowUp::Repetition), shown) => {
+                self.smallest.tries += 1;
+                self.smallest.repeats += u32::from(shown.is_some());
+            }
+            (Some(FollowUp::Simplification(name)), None) => _ = self.failed.insert(name),
+            (Some(FollowUp::Simplification(_)), Some(run)) => {
+                let smallest = &mut self.smallest;
+                (smallest.run, smallest.tries, smallest.repeats) = (run, 0, 0);
+                smallest.features.clone_from(&test.features);
+                smallest.simplifications += 1;
+                self.best = test;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Returns every way to undo one draw, with a name. Those that say the most about the cause come first.
+fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String, TestSettings)> {
+    let (config, base) = (&settings.config, &space.base);
+    let mut all = Vec::new();
+    let mut add = |name: &str, change: &dyn Fn(&mut TestSettings)| {
+        let mut simpler = settings.clone();
+        change(&mut simpler);
+        if simpler.config.flags() != config.flags() || simpler.options != settings.options {
+            all.push((name.to_owned(), simpler));
+        }
+    };
+    let without = |settings: &mut TestSettings, fault: &str| {
+        let faults = config.nemesis.iter().flat_map(|list| list.split(','));
+        settings.config.nemesis = Some(fault_list(faults.filter(|other| *other != fault)));
+    };
+    add("all faults", &|settings| {
+        settings.config.nemesis = Some(fault_list(std::iter::empty::<&str>()));
+        settings.config.trigger.clone_from(&base.trigger);
+        (settings.config.overlap, settings.config.nemesis_interval) = (base.overlap, base.nemesis_interval);
+    });
+    if space.varies_disk {
+        add("disk", &|settings| {
+            settings.config.disk = Some(DiskMode::Real.name().to_owned())
+        });
+    }
+    let faults: Vec<&str> = config.nemesis.iter().flat_map(|list| list.split(',')).collect();
+    for fault in faults.iter().filter(|_| faults.len() + config.trigger.len() > 1) {
+        add(&format!("fault {fault}"), &|settings| without(settings, fault));
+    }
+    // One try for all of these at once is usually enough, and saves a test for each.
+    let load = |settings: &mut TestSettings| {
+        let config = &mut settings.config;
+        (config.keys, config.concurrency, config.rate) = (base.keys, base.concurrency, base.rate);
+        (config.load, config.value_bytes, config.deletes) = (base.load, base.value_bytes, base.deletes);
+    };
+    add("load", &load);
+    for option in &settings.options {
+        add(&format!("option {option}"), &|settings| {
+            settings.options.retain(|other| other != option)
+        });
+    }
+    add("cluster", &|settings| {
+        let config = &mut settings.config;
+        (config.snapshot_count, config.snapshot_catchup_entries) = (base.snapshot_count, base.snapshot_catchup_entries);
+        config.nodes = base.nodes;
+    });
+    add("schedule", &|settings| {
+        settings.config.exclude.clone_from(&base.exclude);
+        settings.config.overlap = base.overlap;
+    });
+    let half = config.time_limit.map(|time| Duration::from_secs(time.as_secs() / 2));
+    if base.time_limit.is_none() && half.is_some_and(|half| half >= TIME_LIMIT_MIN) {
+        add("time", &|settings| settings.config.time_limit = half);
+    }
+    all
+}

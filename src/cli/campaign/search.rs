@@ -1,0 +1,101 @@
+//! `tribunal search`: runs short random tests until its budget ends, and reports each distinct failure once.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use tribunal_history::campaign::Shard;
+use tribunal_reports::visible;
+use tribunal_runner::RunConfig;
+use tribunal_runner::program::program;
+use tribunal_runner::search::{Search, SearchEvent};
+use tribunal_runner::verdict::counted;
+
+use super::finish::{FinishArgs, ResultArgs};
+use super::{shard, with_out};
+use crate::cli::exit::{Exit, usage};
+use crate::cli::interrupt;
+use crate::cli::progress::ManyRuns;
+use crate::cli::values::positive_duration;
+
+/// Number of tests that `--list` prints.
+const LISTED: usize = 30;
+
+/// Flags of `tribunal search`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    mut_arg("workload", |arg| arg.help("Workloads to draw from, separated by commas [default: all that the system supports]").long_help(None)),
+    mut_arg("nemesis", |arg| arg.help("Faults to draw from; see `tribunal list faults` [default: all that the system claims to tolerate]").long_help(None)),
+    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 20s, and more if the system starts slowly]")),
+    mut_arg("disk", |arg| arg.help("Whether killing a node loses its unsynced writes: `volatile` or `real` [default: both]")),
+    mut_arg("seed", |arg| arg.help("Seed from which the tests are drawn; all shards need the same one [default: random]")),
+    mut_arg("fail_fast", |arg| arg.help("End the search at the first violation")),
+    mut_arg("name", |arg| arg.hide(true)),
+    mut_arg("no_sensitivity", |arg| arg.hide(true))
+)]
+pub struct SearchArgs {
+    /// How long to search
+    #[arg(long, default_value = "10m", value_parser = positive_duration, value_name = "TIME")]
+    budget: Duration,
+    /// Number of concurrent tests [default: as many as the machine has room for]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
+    /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
+    #[arg(long, value_parser = shard, value_name = "I/N")]
+    shard: Option<Shard>,
+    /// Print the first tests that the search would draw, but run nothing
+    #[arg(long)]
+    list: bool,
+    #[command(flatten)]
+    config: RunConfig,
+    #[command(flatten, next_help_heading = "Results")]
+    results: ResultArgs,
+}
+
+/// Runs `tribunal search`.
+pub fn run(args: SearchArgs) -> Exit {
+    let shard = args.shard.unwrap_or(Shard::WHOLE);
+    let mut search = Search::new(&args.config, args.budget, shard, args.results.out()).map_err(usage)?;
+    if let Some(jobs) = args.jobs {
+        search.set_jobs(jobs.into());
+    }
+    let first = search.first_tests(if args.list { LISTED } else { 1 }).map_err(usage)?;
+    if args.list {
+        for (strategy, command) in first {
+            answer!("{strategy}: {}", visible(&command));
+        }
+        return Ok(0);
+    }
+    let finish = FinishArgs::new(args.results, search.runs_dir().to_owned());
+    let baseline = finish.baseline().map_err(usage)?;
+    let mut results = finish.open(search.plan().clone())?;
+    let path = results.path().display().to_string();
+    let (budget, seed) = (humantime::format_duration(args.budget), search.plan().block);
+    status!("searching for {budget} with seed {seed}; results go to {path}");
+    let (interrupted, shown, began) = (interrupt::flag()?, ManyRuns::new(None, "tests"), Instant::now());
+    search.run(&mut results, &interrupted, &|event| match event {
+        SearchEvent::NewFailure(failure) => {
+            let seconds = began.elapsed().as_secs();
+            shown.failing(&format!("found after {seconds} s: {}", visible(&failure.sentence)));
+        }
+        SearchEvent::Counts {
+            tests,
+            failures,
+            running,
+        } => {
+            let text = format!("{}, {running} running", counted(failures, "distinct failure"));
+            shown.counts(began.elapsed(), tests, &text);
+        }
+        _ => {}
+    })?;
+    drop(shown);
+    let is_interrupted = interrupted.load(Ordering::SeqCst);
+    if is_interrupted {
+        say!(
+            "resume: {} {}",
+            program(),
+            with_out(std::env::args().skip(1), &path).join(" ")
+        );
+    }
+    finish.finish(&results, baseline.as_ref(), is_interrupted)
+}

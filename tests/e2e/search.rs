@@ -1,0 +1,102 @@
+//! `tribunal search` on a replicated toy. `.ci/evidence/search-toys` searches for the toy's other bugs, which takes longer.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tribunal_history::Record as _;
+use tribunal_history::campaign::CampaignSummary;
+
+use crate::support::{program, skip};
+
+/// Returns a directory with the toy, whose system file ends with `more`, or `None` if the machine cannot run it.
+fn toy(more: &str) -> Option<tempfile::TempDir> {
+    if Command::new("python3").arg("--version").output().is_err() {
+        skip("there is no python3");
+        return None;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = include_str!("search/raft.toml").replace("../toy/", "");
+    for (name, text) in [
+        ("raft.toml", format!("{more}\n{file}").as_str()),
+        ("raft.py", include_str!("search/raft.py")),
+        ("client.py", include_str!("toy/client.py")),
+    ] {
+        fs::write(dir.path().join(name), text).expect("written");
+    }
+    Some(dir)
+}
+
+/// Runs a command that must exit with `code`, and returns its standard output.
+#[track_caller]
+fn tribunal(dir: &Path, code: i32, arguments: &str) -> String {
+    let mut command = Command::new(program());
+    let output = command
+        .args(arguments.split(' '))
+        .current_dir(dir)
+        .output()
+        .expect("the binary runs");
+    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    assert_eq!(output.status.code(), Some(code), "{out}\n{err}");
+    out
+}
+
+#[test]
+fn flags_and_claims_narrow_the_draw() {
+    let Some(dir) = toy("search.tolerates.power_failures = false") else {
+        return;
+    };
+    let list = |flags: &str| tribunal(dir.path(), 0, &format!("search --list --system raft.toml{flags}"));
+    let all = list(" --seed 7");
+    assert_eq!(all, list(" --seed 7"));
+    for wanted in [
+        "kill: ",
+        "partition: ",
+        "scenarios: ",
+        "compact_every=100",
+        "--load bursts",
+    ] {
+        assert!(all.contains(wanted), "{wanted}\n{all}");
+    }
+    for unwanted in ["volatile", "clock-", "sync-error", "wiped-folder"] {
+        assert!(!all.contains(unwanted), "{unwanted}\n{all}");
+    }
+    let narrowed = list(":compact_every=100000 --seed 7 --nemesis pause --keys 4");
+    let is_narrowed = |line: &str| line.contains("--nemesis pause ") && line.contains("--keys 4 ");
+    assert!(
+        narrowed.lines().all(is_narrowed) && !narrowed.contains("=100 "),
+        "{narrowed}"
+    );
+}
+
+#[test]
+fn a_failure_is_reported_once_and_survives_a_merge() {
+    let Some(dir) = toy("") else { return };
+    // With `--lie`, every test fails, however slow the machine is.
+    let search =
+        "search --system raft.toml --nemesis none --lie stale-read --seed 1 --fail-fast --shard 1/1 --out first";
+    let out = tribunal(dir.path(), 1, search);
+    assert!(
+        out.contains("smallest test: register") && out.contains("assumes: nothing"),
+        "{out}"
+    );
+    let summary = |name: &str| CampaignSummary::load(&dir.path().join(name).join("summary.json")).expect("a summary");
+    let first = summary("first");
+    assert_eq!(
+        first.failures.iter().filter(|failure| failure.counts).count(),
+        1,
+        "{out}"
+    );
+
+    let merged = tribunal(dir.path(), 0, "merge first --baseline first --only-new --out merged");
+    assert!(
+        merged.contains("Known: ") && merged.contains("smallest test: register"),
+        "{merged}"
+    );
+    let kept = summary("merged").failures[0].examples[0]
+        .dir
+        .clone()
+        .expect("a run directory");
+    assert!(dir.path().join("merged").join(kept).join("report.html").exists());
+}
