@@ -1,27 +1,25 @@
 //! Long streams of responses, which must not delay the member's other work.
 
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::{Stream, stream};
 
 use crate::service::Consensus;
 
-/// Streams the items of an iterator that holds much memory, and frees it on another thread.
+/// Streams the items of an iterator that holds much memory. Another thread generates each item, and frees the memory.
 ///
-/// It yields after each item. With a fast client, the stream's task and the connection's would otherwise wake each
+/// Yielding between items would not be enough. With a fast client, the stream's task and the connection's wake each
 /// other for dozens of turns before the runtime polls the network again.
 pub(super) fn stream_in_background<C: Consensus, I>(consensus: C, items: I) -> impl Stream<Item = I::Item>
 where
-    I: Iterator + Send + 'static,
+    I: Iterator<Item: Send> + Send + 'static,
 {
     let items = OffloadedDrop {
-        consensus: consensus.clone(),
+        consensus,
         items: Some(items),
     };
-    stream::iter(items).then(move |item| {
-        let consensus = consensus.clone();
-        async move {
-            consensus.yield_now().await;
-            item
-        }
+    stream::unfold(items, |mut items| async {
+        let consensus = items.consensus.clone();
+        let (item, items) = consensus.offload(move || (items.next(), items)).await;
+        Some((item?, items))
     })
 }
 
