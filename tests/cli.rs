@@ -287,6 +287,7 @@ fn lists_print_one_name_first_on_each_line() {
                 "redis",
                 "redis-cluster",
                 "redis-wait",
+                "seaweedfs",
                 "zookeeper",
                 "zookeeper-local",
                 "FILE.toml",

@@ -11,6 +11,8 @@
 #[cfg(feature = "net")]
 pub mod net;
 mod run;
+#[cfg(feature = "s3")]
+mod s3;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 mod sql;
 mod url;
@@ -32,6 +34,8 @@ pub static APIS: &[&Api] = &[
     &sql::postgres::API,
     #[cfg(feature = "mysql")]
     &sql::mysql::API,
+    #[cfg(feature = "s3")]
+    &s3::API,
 ];
 
 /// A protocol for which Tribunal has a client.
@@ -212,6 +216,8 @@ pub struct Setup {
     pub consistency: Option<&'static str>,
     /// Facts for the report, such as the statements that the server supports.
     pub notes: Vec<String>,
+    /// The optional functions of the workload that the run does without.
+    pub unsupported: Vec<&'static str>,
 }
 
 /// The reason why a server cannot be used. No variant contains a secret.

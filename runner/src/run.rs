@@ -109,7 +109,7 @@ async fn run_test(
     digests.end()?;
     // What a backend measures about itself is reported like the result of a check.
     let mut test = test.clone();
-    test.spec.checks.options.consistency = run.consistency();
+    test.spec = run.refined_spec();
     let measured = measured.into_iter().map(|property| Arc::new(property) as _);
     test.spec.checks.history.extend(measured);
     let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;

@@ -30,6 +30,7 @@ mod process_world;
 mod promises;
 mod received;
 mod requests;
+mod s3;
 mod search;
 mod simulation_world;
 mod sql;

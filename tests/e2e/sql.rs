@@ -74,10 +74,10 @@ fn rejects_bad_logins_before_the_run(server: &Server, directory: &Path) {
         (format!("app:{}", PASSWORD[0]), "not encoded correctly"),
         (format!("reader:{}", PASSWORD[1]), "cannot create and use tables"),
     ] {
-        let text = tribunal(directory, &format!("run --url {}", server.url(&login)), 2);
+        let text = tribunal(directory, &format!("run --url {}", server.url(&login)), 64);
         assert!(text.contains(expected), "{text}");
     }
-    tribunal(directory, &format!("run {}", server.url("app:hunter3")), 2);
+    tribunal(directory, &format!("run {}", server.url("app:hunter3")), 64);
     assert!(!directory.join("runs").exists());
 }
 
@@ -109,7 +109,7 @@ fn keeps_its_promises_and_leaves_nothing(server: &Server, promises: [&str; 4]) {
         sql.contains("ISOLATION LEVEL READ COMMITTED") && sql.contains("SELECT val FROM tribunal_"),
         "{sql}"
     );
-    assert!(tribunal(directory, "run --from runs/run/latest", 2).contains("if you trust it, add --url"));
+    assert!(tribunal(directory, "run --from runs/run/latest", 64).contains("if you trust it, add --url"));
 
     let mut endless = command(
         directory,

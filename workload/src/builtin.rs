@@ -51,6 +51,7 @@ impl definition::Workload for Workload {
                     functions,
                 };
                 let messages = Messages::new(*self, settings, context.lane).with_read_share(context.read_share);
+                let messages = messages.with_rotation(context.key_rotation.clone());
                 if is_contended {
                     return Box::new(ContentionGenerator::of(messages, context));
                 }

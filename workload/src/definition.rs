@@ -105,6 +105,9 @@ pub struct GeneratorContext {
     pub allows_stale_reads: bool,
     /// The share of the operations that read, from 0 to 1, if the system file sets one.
     pub read_share: Option<f64>,
+    /// The keys of transactions, if all clients of the run move to new ones together.
+    #[doc(hidden)]
+    pub key_rotation: Option<crate::KeyRotation>,
 }
 
 impl GeneratorContext {
@@ -119,6 +122,7 @@ impl GeneratorContext {
             is_simulated: false,
             allows_stale_reads: false,
             read_share: None,
+            key_rotation: None,
         }
     }
 }

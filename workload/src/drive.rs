@@ -223,7 +223,7 @@ pub async fn liveness<E: Env, C: Client, R: Recorder>(
     }
 }
 
-/// Returns the property that every node answers a write and a linearizable read within `bound` after the heal.
+/// Returns the property that every node completes a write and a read within `bound` after the heal.
 /// Inconclusive rather than violated if Tribunal itself was stalled for a large part of that time.
 pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
     let late: Vec<String> = nodes
@@ -231,9 +231,9 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
         .filter_map(|progress| {
             let missing = match (progress.write_after, progress.read_after) {
                 (Some(_), Some(_)) => return None,
-                (Some(_), None) => "a linearizable read",
+                (Some(_), None) => "a read",
                 (None, Some(_)) => "a write",
-                (None, None) => "a write or a linearizable read",
+                (None, None) => "a write or a read",
             };
             Some(format!("{} did not complete {missing}", progress.node))
         })
@@ -248,7 +248,7 @@ pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
         Some((after, node)) if late.is_empty() => (
             Outcome::Pass,
             format!(
-                "every node completed a write and a linearizable read within {:.2} s ({node} was the slowest)",
+                "every node completed a write and a read within {:.2} s ({node} was the slowest)",
                 after.as_secs_f64()
             ),
         ),
@@ -290,8 +290,8 @@ pub struct NodeReads {
     pub counts: Counts,
 }
 
-/// Reads each of `keys` through the client's node until one read of it has succeeded, for at most `bound`. Each attempt
-/// is an operation of its own; a key that fails does not hold up the others.
+/// Reads each of `keys` through the client's node until one read of it has succeeded, or until no further key has been
+/// read for `bound`. Each attempt is an operation of its own; a key that fails does not hold up the others.
 pub async fn final_reads<E: Env, C: Client, R: Recorder>(
     worker: Worker<'_, E, C, R>,
     generator: &mut dyn Generator,
@@ -319,6 +319,8 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
                 }
                 if generator.is_read_out(key) {
                     read.insert(key.clone());
+                    // A long run can leave more keys than one client reads within the bound.
+                    session.renew(bound);
                     break;
                 }
                 session

@@ -40,6 +40,7 @@ pub mod recorder;
 pub mod register;
 #[doc(hidden)]
 pub mod requests;
+mod rotation;
 mod rpc;
 mod rw_register;
 mod session;
@@ -73,6 +74,8 @@ pub use register::{Mix, Register, RegisterSettings};
 #[doc(hidden)]
 pub use requests::Requests;
 #[doc(hidden)]
+pub use rotation::KeyRotation;
+#[doc(hidden)]
 pub use rw_register::RwRegister;
 #[doc(hidden)]
 pub use session::{Counts, Settings, Worker};
@@ -81,7 +84,7 @@ pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
 
 /// The names and the functions of the built-in workloads that the released enum [`Workload`] has no variant for.
 #[doc(hidden)]
-pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[(Log::NAME, Log::FUNCTIONS), (Listing::NAME, Listing::FUNCTIONS)];
+pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[(Log::NAME, Log::FUNCTIONS), (Listing::NAME, Listing::FUNCTIONS), (RwRegister::NAME, RwRegister::FUNCTIONS)];
 
 // Released names.
 #[doc(hidden)]

@@ -23,8 +23,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -36,6 +34,7 @@ use crate::client::{Call, Response};
 use crate::contended::Registers;
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::recorder::Completion;
+use crate::rotation::KeyRotation;
 use crate::rpc;
 
 /// A function that the clients of a workload provide.
@@ -107,7 +106,7 @@ const QUEUE: [Function; 4] = [
     writes("ack", 0).optional(),
 ];
 const UNIQUE_IDS: [Function; 1] = [writes("generate", 1)];
-const APPEND: [Function; 1] = [writes("txn", 1)];
+pub(crate) const APPEND: [Function; 1] = [writes("txn", 1)];
 const BANK: [Function; 2] = [reads("read", 50), writes("transfer", 50)];
 
 impl Workload {
@@ -171,8 +170,10 @@ pub struct Messages {
     settings: MessageSettings,
     /// The number of the list that has replaced each of the first ones.
     lists: BTreeMap<u64, u64>,
-    /// For transactions on registers, the number of writes of all clients, which decides when they move to fresh keys.
-    register_writes: Option<Arc<AtomicU64>>,
+    /// Replaces `lists`, if all clients move to fresh keys together.
+    rotation: Option<KeyRotation>,
+    /// True if transactions write registers instead of appending to lists.
+    has_registers: bool,
     /// The total of the accounts in this client's first read.
     opening_total: Option<i64>,
     values: UniqueValues,
@@ -196,7 +197,8 @@ impl Messages {
             workload,
             settings,
             lists: BTreeMap::new(),
-            register_writes: None,
+            rotation: None,
+            has_registers: false,
             opening_total: None,
             values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
@@ -229,8 +231,13 @@ impl Messages {
     }
 
     /// Makes the transactions of `append` write registers instead.
-    pub(crate) fn on_registers(mut self, writes: Arc<AtomicU64>) -> Self {
-        self.register_writes = Some(writes);
+    pub(crate) fn on_registers(mut self) -> Self {
+        self.has_registers = true;
+        self
+    }
+
+    pub(crate) fn with_rotation(mut self, rotation: Option<KeyRotation>) -> Self {
+        self.rotation = rotation;
         self
     }
 
@@ -239,20 +246,27 @@ impl Messages {
         // Half of the accesses go to the first fifth of the keys, so that transactions conflict.
         let among = if rng.random_bool(0.5) { keys.div_ceil(5) } else { keys };
         let slot = rng.random_range(0..among);
-        if let Some(writes) = &self.register_writes {
-            return key_name(slot + writes.load(Ordering::Relaxed) / (keys * LIST_LENGTH_MAX as u64) * keys);
+        if let Some(rotation) = &self.rotation {
+            return key_name(rotation.key(slot, keys));
         }
         key_name(self.lists.get(&slot).unwrap_or(&slot))
     }
 
-    /// Moves on from the lists that a transaction found to be full.
+    /// Moves on from the keys that a transaction filled, or found to be full.
     fn leave_full_lists(&mut self, steps: &Value) {
         let keys = u64::from(self.settings.keys.get());
         for step in steps.as_elements().unwrap_or_default() {
-            if let Some([_, Value::Text(key), Value::List(list)]) = step.as_elements()
-                && list.len() >= LIST_LENGTH_MAX
-                && let Some(Ok(number)) = key.strip_prefix('k').map(str::parse::<u64>)
-            {
+            let Some([function, Value::Text(key), value]) = step.as_elements() else {
+                continue;
+            };
+            let Some(Ok(number)) = key.strip_prefix('k').map(str::parse::<u64>) else {
+                continue;
+            };
+            if let Some(rotation) = &self.rotation {
+                if function.as_text() != Some("r") {
+                    rotation.count_write(number, keys);
+                }
+            } else if matches!(value, Value::List(list) if list.len() >= LIST_LENGTH_MAX) {
                 self.lists.insert(number % keys, number + keys);
             }
         }
@@ -314,7 +328,7 @@ impl Messages {
 
     /// Makes a transaction of these steps, each with an element to append, or none to read.
     fn txn(&self, steps: &[(String, Option<i64>)]) -> Op {
-        let write = if self.register_writes.is_some() { "w" } else { "append" };
+        let write = if self.has_registers { "w" } else { "append" };
         let word = |value: &Option<i64>| if value.is_some() { write } else { "r" };
         let input = steps
             .iter()
@@ -337,12 +351,6 @@ impl Messages {
                 (key, value)
             })
             .collect();
-        if let Some(writes) = &self.register_writes {
-            writes.fetch_add(
-                steps.iter().filter_map(|(_, value)| *value).count() as u64,
-                Ordering::Relaxed,
-            );
-        }
         self.txn(&steps)
     }
 

@@ -1,21 +1,25 @@
 //! Transactions that write and read registers. Unlike `append`, they overwrite values without reading them.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-
-use crate::definition::{self, GeneratorContext, Protocol};
+use crate::definition::{self, GeneratorContext, Profile, Protocol};
 use crate::generator::{Generator, Workload};
-use crate::messages::{MessageSettings, Messages};
+use crate::messages::{APPEND, Function, MessageSettings, Messages};
+use crate::rotation::KeyRotation;
 
 /// The workload `rw-register`.
 #[derive(Debug, Default)]
 pub struct RwRegister {
-    writes: Arc<AtomicU64>,
+    /// For runs that have no rotation of their own. A read of a register does not show when to leave it.
+    rotation: KeyRotation,
+}
+
+impl RwRegister {
+    pub(crate) const NAME: &str = "rw-register";
+    pub(crate) const FUNCTIONS: &[Function] = &APPEND;
 }
 
 impl definition::Workload for RwRegister {
     fn name(&self) -> &str {
-        "rw-register"
+        Self::NAME
     }
 
     fn about(&self) -> &str {
@@ -23,11 +27,18 @@ impl definition::Workload for RwRegister {
     }
 
     fn specification(&self) -> Option<&str> {
-        Some("rw-register")
+        Some(Self::NAME)
     }
 
     fn supports(&self, protocol: Protocol) -> bool {
         protocol == Protocol::Messages
+    }
+
+    fn profile(&self) -> Profile {
+        Profile {
+            is_built_in: true,
+            ..Profile::default()
+        }
     }
 
     fn generator(&self, context: &GeneratorContext) -> Box<dyn Generator> {
@@ -36,6 +47,8 @@ impl definition::Workload for RwRegister {
             keys: context.settings.keys,
             functions: None,
         };
-        Box::new(Messages::new(Workload::Append, settings, context.lane).on_registers(Arc::clone(&self.writes)))
+        let rotation = context.key_rotation.as_ref().unwrap_or(&self.rotation).clone();
+        let messages = Messages::new(Workload::Append, settings, context.lane);
+        Box::new(messages.with_rotation(Some(rotation)).on_registers())
     }
 }

@@ -147,6 +147,11 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
         }
     }
 
+    /// Makes the session last for `limit` from now.
+    pub(crate) fn renew(&mut self, limit: Duration) {
+        self.until = self.now().saturating_add(limit);
+    }
+
     pub(crate) fn now(&self) -> Duration {
         self.worker.env.clock().monotonic()
     }

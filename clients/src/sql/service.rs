@@ -314,6 +314,7 @@ impl SqlService {
             server: product.name,
             consistency: self.has_transactions().then(|| promise.name()),
             notes,
+            unsupported: Vec::new(),
         })
     }
 

@@ -189,9 +189,13 @@ impl Session {
                     .and_then(Value::as_array)
                     .ok_or_else(invalid_request)?
                     .clone();
+                // A pause after a single read would only delay the final reads.
+                let pauses = !matches!(&steps[..], [only] if only[0] == "r");
                 for step in &mut steps {
                     self.step(&plan, step).await?;
-                    self.pause().await;
+                    if pauses {
+                        self.pause().await;
+                    }
                 }
                 return Ok(ok.with("txn", steps));
             }

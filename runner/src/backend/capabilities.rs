@@ -172,6 +172,8 @@ pub(crate) struct SystemTraits {
     pub node_names: Vec<String>,
     /// The functions that such a client supports for each built-in workload.
     pub functions: BTreeMap<String, BTreeSet<String>>,
+    /// The keys of transactions, if all clients of the run move to new ones together.
+    pub key_rotation: Option<tribunal_workload::KeyRotation>,
     /// The consistency model that the system guarantees for a workload, if it is not the strongest.
     pub guarantees: BTreeMap<String, String>,
     /// The share of the operations that read, if it is not that of the workload.
@@ -207,6 +209,7 @@ impl SystemTraits {
             built_in_client: None,
             node_names: Vec::new(),
             functions: BTreeMap::new(),
+            key_rotation: None,
             guarantees: BTreeMap::new(),
             read_share: None,
             leadership: Leadership::Elected,

@@ -171,10 +171,16 @@ impl ActiveRun<'_> {
         own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
     }
 
-    /// Returns the run with the model that its server promises, once the built-in client is set up.
+    /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
     pub fn refined_spec(&self) -> RunSpec {
         let mut spec = self.spec.clone();
         spec.checks.options.consistency = self.consistency();
+        if let Some(setup) = self.built_in.and_then(|active| active.client.setup()) {
+            for functions in spec.system.functions.values_mut() {
+                functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
+            }
+            spec.system.key_rotation = Some(Default::default());
+        }
         spec
     }
 }

@@ -130,6 +130,14 @@ const REDIS_WAIT: Shipped = Shipped {
     ..REDIS
 };
 
+const SEAWEEDFS: Shipped = Shipped {
+    name: "seaweedfs",
+    about: "one SeaweedFS server, through S3's API; options: program; needs weed",
+    text: include_str!("../../systems/seaweedfs/seaweedfs.toml"),
+    files: &[("start.sh", include_str!("../../systems/seaweedfs/start.sh"))],
+    variant: None,
+};
+
 const ZOOKEEPER: Shipped = Shipped {
     name: "zookeeper",
     about: "ZooKeeper; options: reads=sync|local, classpath or a version; needs zookeeper and kazoo",
@@ -162,6 +170,7 @@ impl Shipped {
         REDIS,
         REDIS_CLUSTER,
         REDIS_WAIT,
+        SEAWEEDFS,
         ZOOKEEPER,
         ZOOKEEPER_LOCAL,
     ];

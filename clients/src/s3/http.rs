@@ -1,0 +1,250 @@
+//! Signed requests on one HTTP connection. A request is sent at most once.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http1;
+use hyper::{HeaderMap, StatusCode};
+use hyper_util::rt::TokioIo;
+
+use super::settings::Bucket;
+use super::sign::Canonical;
+use super::xml;
+use crate::ClientError;
+use crate::net::Stream;
+
+/// Maximum size of a response. A page of 1,000 versions has less than a megabyte.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum length of a server's text in an error.
+const QUOTE_CHARS_MAX: usize = 200;
+
+type AnyError = Box<dyn Error + Send + Sync>;
+
+/// A request to the bucket.
+#[derive(Default)]
+pub(super) struct Request {
+    method: &'static str,
+    /// The name of the object after the run's prefix; `None` for the bucket itself.
+    object: Option<String>,
+    query: BTreeMap<&'static str, String>,
+    headers: BTreeMap<&'static str, String>,
+    body: String,
+}
+
+impl Request {
+    pub fn bucket(method: &'static str) -> Self {
+        Self {
+            method,
+            ..Self::default()
+        }
+    }
+
+    pub fn object(method: &'static str, name: &str) -> Self {
+        Self {
+            object: Some(name.to_owned()),
+            ..Self::bucket(method)
+        }
+    }
+
+    pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.query.insert(name, value.into());
+        self
+    }
+
+    /// Adds a header, whose name must be in lowercase.
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.insert(name, value.into());
+        self
+    }
+
+    pub fn body(self, body: impl Into<String>) -> Self {
+        Self {
+            body: body.into(),
+            ..self
+        }
+    }
+}
+
+/// A successful response.
+pub(super) struct Response {
+    headers: HeaderMap,
+    pub body: String,
+}
+
+impl Response {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+}
+
+/// The reason why a request did not succeed. No variant contains a secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("cannot connect to {0}")]
+    NotSent(String),
+    #[error("the connection broke: {0}")]
+    Broken(String),
+    #[error("the response is invalid: {0}")]
+    Invalid(&'static str),
+    #[error("{status} {code}{}{message}", if message.is_empty() { "" } else { ": " })]
+    Status { status: u16, code: String, message: String },
+}
+
+impl RequestError {
+    /// Returns the HTTP status and S3's error code, if the server responded.
+    pub fn status(&self) -> Option<(u16, &str)> {
+        match self {
+            Self::Status { status, code, .. } => Some((*status, code)),
+            _ => None,
+        }
+    }
+}
+
+/// An open connection. It has no task of its own, so that dropping it closes the socket at once.
+struct Link {
+    sender: http1::SendRequest<Full<Bytes>>,
+    driver: http1::Connection<TokioIo<Stream>, Full<Bytes>>,
+}
+
+/// A client of one bucket.
+pub(super) struct Http {
+    pub bucket: Arc<Bucket>,
+    link: Option<Link>,
+}
+
+impl Http {
+    pub fn new(bucket: Arc<Bucket>) -> Self {
+        Self { bucket, link: None }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.link.is_some()
+    }
+
+    pub async fn connect(&mut self) -> Result<(), RequestError> {
+        self.link = Some(self.take_link().await?);
+        Ok(())
+    }
+
+    /// Returns the connection, or a new one if the server has closed it since the last request.
+    async fn take_link(&mut self) -> Result<Link, RequestError> {
+        if let Some(mut link) = self.link.take()
+            && (&mut link.driver).now_or_never().is_none()
+        {
+            return Ok(link);
+        }
+        let bucket = &self.bucket;
+        let open = async {
+            let socket = bucket.endpoint.dial(&bucket.host, bucket.port).await?;
+            let stream: Stream = match &bucket.tls {
+                Some(tls) => tls.connect(&bucket.host, socket).await?,
+                None => Box::new(socket),
+            };
+            let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+            Ok::<_, AnyError>(Link { sender, driver })
+        };
+        let failed = |error| RequestError::NotSent(format!("{}: {error}", bucket.authority));
+        open.await.map_err(failed)
+    }
+
+    pub async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
+        let request = self.encode(request)?;
+        let Link { mut sender, driver } = self.take_link().await?;
+        let (result, driver) = {
+            let exchange = pin!(async {
+                sender.ready().await?;
+                let (head, body) = sender.send_request(request).await?.into_parts();
+                let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
+                Ok::<_, AnyError>((head, body.to_bytes()))
+            });
+            match select(exchange, driver).await {
+                Either::Left((result, driver)) => (result, Some(driver)),
+                // The response may be complete even though the server has closed the connection.
+                Either::Right((_, exchange)) => (exchange.await, None),
+            }
+        };
+        let (head, body) = result.map_err(|error| RequestError::Broken(error.to_string()))?;
+        self.link = driver.map(|driver| Link { sender, driver });
+        let body = String::from_utf8_lossy(&body).into_owned();
+        if !head.status.is_success() {
+            return Err(self.status_error(head.status, &body));
+        }
+        let headers = head.headers;
+        Ok(Response { headers, body })
+    }
+
+    fn encode(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, RequestError> {
+        let bucket = &self.bucket;
+        let path = match &request.object {
+            Some(object) => format!("/{}/{}{object}", bucket.name, bucket.prefix),
+            None => format!("/{}", bucket.name),
+        };
+        let mut canonical = Canonical {
+            method: request.method,
+            path: &path,
+            query: &request.query,
+            headers: request.headers,
+            body: &request.body,
+        };
+        canonical.headers.insert("host", bucket.authority.clone());
+        if let Some(credentials) = &bucket.credentials {
+            canonical.sign(credentials, &bucket.region, jiff::Timestamp::now());
+        }
+        if request.method == "PUT" {
+            // hyper leaves it out for an empty body, which some servers reject.
+            canonical
+                .headers
+                .insert("content-length", request.body.len().to_string());
+        }
+        let uri = match canonical.target() {
+            (path, query) if query.is_empty() => path,
+            (path, query) => format!("{path}?{query}"),
+        };
+        let builder = hyper::Request::builder().method(request.method).uri(uri);
+        let builder =
+            (canonical.headers.into_iter()).fold(builder, |builder, (name, value)| builder.header(name, value));
+        builder.body(request.body.into()).map_err(|_| {
+            let authority = &bucket.authority;
+            RequestError::NotSent(format!("{authority}: the key or the region has a control character"))
+        })
+    }
+
+    fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
+        let field = |name| Some(self.quote(&xml::text(body, name)?));
+        RequestError::Status {
+            status: status.as_u16(),
+            code: field("Code").unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned()),
+            message: field("Message").unwrap_or_default(),
+        }
+    }
+
+    /// Makes a server's text fit for a message or the history.
+    pub fn quote(&self, text: &str) -> String {
+        let text = self.bucket.redact(text);
+        let printable = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+        printable.take(QUOTE_CHARS_MAX).collect()
+    }
+
+    /// Describes a step outside the workload that failed.
+    pub fn failed(&self, step: &str, error: &RequestError) -> ClientError {
+        let hint = match (error.status(), &self.bucket.credentials) {
+            (Some((401 | 403, _)), None) => {
+                "; no credentials were found, so set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            }
+            (Some((301 | 307, _) | (_, "AuthorizationHeaderMalformed")), _) => "; check the region and the endpoint",
+            (Some((_, "NoSuchBucket")), _) => "; create the bucket first",
+            _ => "",
+        };
+        ClientError::Server(format!(
+            "cannot {step} in the bucket {}: {error}{hint}",
+            self.bucket.name
+        ))
+    }
+}

@@ -1,0 +1,98 @@
+//! Listing and removing the objects of a run.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
+use quick_xml::escape::escape;
+
+use super::http::{Http, Request, RequestError};
+use super::xml;
+
+/// Maximum number of pages of one listing, so that a server cannot page endlessly.
+const PAGES_MAX: usize = 1_000;
+
+/// The largest page that S3 returns, and the largest batch that it deletes.
+pub(super) const PAGE_SIZE_MAX: u32 = 1_000;
+
+const NOT_A_LISTING: RequestError = RequestError::Invalid("it is not a complete listing");
+
+impl Http {
+    /// Returns the names, after the run's prefix, of the run's objects that start with `start`.
+    pub async fn list(&mut self, start: &str, page_size: u32) -> Result<Vec<String>, RequestError> {
+        let (mut names, mut token) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let request = Request::bucket("GET").query("list-type", "2");
+            let request = request.query("prefix", format!("{}{start}", self.bucket.prefix));
+            let request = request.query("max-keys", page_size.to_string());
+            let request = (token.into_iter()).fold(request, |all, one: String| all.query("continuation-token", one));
+            let page = self.send(request).await?.body;
+            for entry in xml::elements(&page, "Contents").ok_or(NOT_A_LISTING)? {
+                names.push(self.own_name(&entry)?);
+            }
+            if xml::text(&page, "IsTruncated").ok_or(NOT_A_LISTING)? != "true" {
+                return Ok(names);
+            }
+            token = Some(xml::text(&page, "NextContinuationToken").ok_or(NOT_A_LISTING)?);
+        }
+        Err(RequestError::Invalid("the listing has too many pages"))
+    }
+
+    /// Returns the key in an entry of a listing, without the run's prefix. Everything that is deleted passes through
+    /// here, so a server that ignores the prefix cannot make the client delete other objects.
+    fn own_name(&self, entry: &str) -> Result<String, RequestError> {
+        let key = xml::text(entry, "Key").ok_or(NOT_A_LISTING)?;
+        let name = key.strip_prefix(&self.bucket.prefix).filter(|name| !name.contains('/'));
+        let foreign = RequestError::Invalid("the listing has an object that is not the run's");
+        name.map(str::to_owned).ok_or(foreign)
+    }
+
+    /// Deletes an object. It need not exist.
+    pub async fn delete(&mut self, name: &str) -> Result<(), RequestError> {
+        match self.send(Request::object("DELETE", name)).await {
+            Err(error) if error.status() != Some((404, "NoSuchKey")) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes the run's objects, and returns how many there were.
+    pub async fn delete_objects(&mut self) -> Result<usize, RequestError> {
+        let names = self.list("", PAGE_SIZE_MAX).await?;
+        for name in &names {
+            self.delete(name).await?;
+        }
+        Ok(names.len())
+    }
+
+    /// Deletes one page of the run's versions and delete markers, and returns how many there were.
+    pub async fn delete_versions(&mut self) -> Result<usize, RequestError> {
+        let request = Request::bucket("GET").query("versions", "");
+        let page = self.send(request.query("prefix", &self.bucket.prefix)).await?.body;
+        xml::text(&page, "IsTruncated").ok_or(NOT_A_LISTING)?;
+        let mut objects = Vec::new();
+        for kind in ["Version", "DeleteMarker"] {
+            for entry in xml::elements(&page, kind).ok_or(NOT_A_LISTING)? {
+                let key = escape(format!("{}{}", self.bucket.prefix, self.own_name(&entry)?));
+                let version = escape(xml::text(&entry, "VersionId").ok_or(NOT_A_LISTING)?);
+                objects.push(format!(
+                    "<Object><Key>{key}</Key><VersionId>{version}</VersionId></Object>"
+                ));
+            }
+        }
+        if objects.is_empty() {
+            return Ok(0);
+        }
+        let body = format!("<Delete><Quiet>true</Quiet>{}</Delete>", objects.concat());
+        let request = Request::bucket("POST").query("delete", "");
+        let request = request.header("content-md5", BASE64_STANDARD.encode(md5::compute(&body).0));
+        // The status is 200 even if no version was deleted.
+        let result = self.send(request.body(body)).await?.body;
+        match xml::text(&result, "Code") {
+            Some(code) => Err(RequestError::Status {
+                status: 200,
+                code: self.quote(&code),
+                message: "a version was not deleted".to_owned(),
+            }),
+            None => Ok(objects.len()),
+        }
+    }
+}

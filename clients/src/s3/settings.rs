@@ -1,0 +1,179 @@
+//! The address and the credentials of a bucket: from the URL, the environment and AWS's files, in that order. No
+//! metadata service and no credential program is ever asked.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::net::{Tls, Verification, read_file};
+use crate::{ClientError, Endpoint, Secret, Url};
+
+const DEFAULT_REGION: &str = "us-east-1";
+const URL_FORM: &str = "s3://BUCKET/PREFIX?endpoint=http://HOST:PORT";
+
+/// An access key.
+pub(super) struct Credentials {
+    pub key: Secret,
+    pub secret: Secret,
+    pub token: Option<Secret>,
+}
+
+/// One bucket at one endpoint.
+pub(super) struct Bucket {
+    pub endpoint: Endpoint,
+    pub host: String,
+    pub port: u16,
+    /// The value of the `Host` header.
+    pub authority: String,
+    pub tls: Option<Tls>,
+    pub name: String,
+    /// The start of the name of every object of the run.
+    pub prefix: String,
+    pub region: String,
+    /// `None` for anonymous requests.
+    pub credentials: Option<Credentials>,
+}
+
+/// A function that returns the value of an environment variable.
+pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+impl Bucket {
+    /// Reads the settings for the run with this name.
+    pub fn new(endpoint: Endpoint, run: &str, environment: Environment<'_>) -> Result<Self, ClientError> {
+        let url = &endpoint.url;
+        url.accept_only(&["endpoint", "region", "profile", "ca_bundle", "conditional"])?;
+        if url.host.is_empty() || url.port.is_some() {
+            return Err(invalid(format!("an S3 URL names the bucket first, as in {URL_FORM}")));
+        }
+        let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
+        let profile = read_profile(url, &variable)?;
+        let setting = |parameter: &str, variables: &[&str], key: &str| {
+            let own = url.parameter(parameter).map(str::to_owned);
+            own.or_else(|| variables.iter().find_map(|name| variable(name)))
+                .or_else(|| profile.get(key).cloned())
+        };
+        // There is no default, so that a forgotten setting cannot send a test to a cloud.
+        let address = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url");
+        let address = address.ok_or_else(|| invalid(format!("set AWS_ENDPOINT_URL, or use the form {URL_FORM}")))?;
+        let is_plain = |address: &Url| address.path.is_empty() && address.user.is_none() && !address.host.is_empty();
+        let address = address.parse::<Url>().ok().filter(is_plain);
+        let address = address.filter(|address| ["http", "https"].contains(&address.scheme.as_str()));
+        let address =
+            address.ok_or_else(|| invalid("the endpoint must be http://HOST[:PORT] or https://HOST[:PORT]"))?;
+        let (usual_port, tls) = match address.scheme.as_str() {
+            "https" => {
+                let roots = setting("ca_bundle", &["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from);
+                (443, Some(Tls::new(Verification::Full, roots.as_deref(), None)?))
+            }
+            _ => (80, None),
+        };
+        let port = address.port.unwrap_or(usual_port);
+        let host = match address.host.contains(':') {
+            true => format!("[{}]", address.host),
+            false => address.host.clone(),
+        };
+        let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
+        let directory = url.path.split('/').filter(|part| !part.is_empty());
+        if directory.clone().any(|part| [".", ".."].contains(&part)) {
+            return Err(invalid("the prefix must not contain . or .. as a directory"));
+        }
+        Ok(Self {
+            authority: if port == usual_port {
+                host
+            } else {
+                format!("{host}:{port}")
+            },
+            host: address.host,
+            port,
+            tls,
+            name: url.host.clone(),
+            // No slash follows the name, because some servers would keep a directory for it.
+            prefix: directory.chain([run]).collect::<Vec<_>>().join("/") + "-",
+            region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            credentials: credentials(url, &variable, &profile)?,
+            endpoint,
+        })
+    }
+
+    /// Removes the credentials from a server's text. Some servers quote them in errors.
+    pub fn redact(&self, text: &str) -> String {
+        let secrets = self.credentials.iter();
+        let secrets = secrets.flat_map(|all| all.token.iter().chain([&all.secret, &all.key]));
+        secrets.fold(text.to_owned(), |text, secret| text.replace(secret.expose(), "***"))
+    }
+}
+
+fn invalid(text: impl Into<String>) -> ClientError {
+    ClientError::Setting(text.into())
+}
+
+/// The keys and values of a profile in AWS's files.
+type Profile = BTreeMap<String, String>;
+
+/// Returns the credentials of the first source that has some. Two sources are never mixed.
+fn credentials(url: &Url, variable: Environment<'_>, profile: &Profile) -> Result<Option<Credentials>, ClientError> {
+    const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    let password = url.password.as_ref().map(|secret| secret.expose().to_owned());
+    let uses_environment = url.parameter("profile").is_none();
+    let sources = [
+        ("the URL", [url.user.clone(), password, None]),
+        (
+            "the environment",
+            NAMES.map(|name| variable(name).filter(|_| uses_environment)),
+        ),
+        (
+            "the AWS profile",
+            NAMES.map(|name| profile.get(&name.to_lowercase()).cloned()),
+        ),
+    ];
+    for (source, values) in sources {
+        match values.map(|value| value.filter(|value| !value.is_empty()).map(Secret::new)) {
+            [Some(key), Some(secret), token] => return Ok(Some(Credentials { key, secret, token })),
+            [None, None, _] => {}
+            _ => return Err(invalid(format!("{source} must have both an access key and its secret"))),
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the selected profile from the files `config` and `credentials`.
+fn read_profile(url: &Url, variable: Environment<'_>) -> Result<Profile, ClientError> {
+    let chosen = url
+        .parameter("profile")
+        .map(str::to_owned)
+        .or_else(|| variable("AWS_PROFILE"));
+    let name = chosen.as_deref().unwrap_or("default");
+    let mut profile = Profile::new();
+    for (setting, file) in [
+        ("AWS_CONFIG_FILE", "config"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+    ] {
+        let usual = || Some(Path::new(&variable("HOME")?).join(".aws").join(file));
+        let path = variable(setting).map(PathBuf::from).or_else(usual);
+        if let Some(path) = path.filter(|path| path.exists()) {
+            profile.extend(section(&read_file(&path)?, name));
+        }
+    }
+    match chosen {
+        Some(name) if profile.is_empty() => Err(invalid(format!("AWS's files have no profile named {name:?}"))),
+        _ => Ok(profile),
+    }
+}
+
+/// Returns the section `[NAME]` or `[profile NAME]` of an INI file, without its nested settings.
+fn section(text: &str, name: &str) -> Profile {
+    let (mut profile, mut is_inside, mut is_nested) = (Profile::new(), false, false);
+    for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
+        if let Some((header, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            let header = header.trim();
+            is_inside = header.strip_prefix("profile ").unwrap_or(header).trim() == name;
+            is_nested = false;
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+            if is_nested && line.starts_with([' ', '\t']) {
+                continue;
+            }
+            is_nested = value.trim().is_empty();
+            profile.insert(key.trim().to_lowercase(), value.trim().to_owned());
+        }
+    }
+    profile
+}

@@ -1,0 +1,45 @@
+//! The keys that the transactions of all clients currently use.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Number of acknowledged writes after which a key is replaced.
+const WRITES_PER_KEY: u64 = 16;
+
+/// Replaces a key for all clients at the same moment. They then race to create the new one, which some anomalies need,
+/// such as the write skew of PostgreSQL 12.3. Keys `slot`, `slot + slots` and so on take turns in one slot.
+#[derive(Clone, Debug, Default)]
+pub struct KeyRotation(Arc<Mutex<BTreeMap<u64, u64>>>);
+
+impl KeyRotation {
+    /// Returns the number of acknowledged writes of each slot.
+    fn writes(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of the current key of a slot.
+    pub(crate) fn key(&self, slot: u64, slots: u64) -> u64 {
+        slot + self.writes().get(&slot).unwrap_or(&0) / WRITES_PER_KEY * slots
+    }
+
+    /// Counts an acknowledged write. Failed ones do not count, so an outage adds no keys to the final reads.
+    pub(crate) fn count_write(&self, key: u64, slots: u64) {
+        *self.writes().entry(key % slots).or_default() += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_key_is_replaced_for_every_client() {
+        let one = KeyRotation::default();
+        let other = one.clone();
+        for _ in 0..WRITES_PER_KEY {
+            assert_eq!(other.key(3, 10), 3);
+            one.count_write(3, 10);
+        }
+        assert_eq!((other.key(3, 10), other.key(4, 10)), (13, 4));
+    }
+}
