@@ -219,7 +219,7 @@ fn faults(report: &Report) -> String {
     });
     if !report.not_tried.is_empty() {
         let kinds: Vec<&str> = report.not_tried.iter().map(|kind| kind.name()).collect();
-        let _ = writeln!(text, "\nThe run was too short for these faults: {}.", kinds.join(", "));
+        let _ = writeln!(text, "\nThese faults were not tried: {}.", kinds.join(", "));
     }
     text
 }

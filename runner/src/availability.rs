@@ -11,11 +11,11 @@ use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::moment;
 use tribunal_history::{
-    Event, Fault, FaultKind, Invocation, NemesisAction, NodeId, NodeState, Outcome, Phase, ProcessId, Property,
-    PropertyClass, Value,
+    Event, FaultKind, Invocation, NemesisAction, NodeId, NodeState, Outcome, Phase, ProcessId, Property, PropertyClass,
+    Value,
 };
 
-use crate::coverage::Aspect;
+use crate::coverage::{Aspect, fault_name};
 use crate::liveness::{describe_stall, make_inconclusive};
 use crate::load::MachineLoad;
 use crate::nanos;
@@ -23,6 +23,9 @@ use crate::verdict::{counted, coverage, property};
 
 /// Shortest outage that is recorded. It limits their number to ten a second.
 const OUTAGE_MIN: Duration = Duration::from_millis(100);
+
+/// Time after the last acknowledged write within which a fault that starts can be the cause of an outage.
+const ONSET: Duration = Duration::from_secs(1);
 
 /// The functions of the built-in workloads that store no new data. Any other function counts as a write.
 const READS: [&str; 12] = [
@@ -153,24 +156,25 @@ fn span_of(fault: &FaultSummary) -> Range<u64> {
     fault.start_ns..fault.stop_ns.unwrap_or(u64::MAX)
 }
 
-/// Describes an outage, with the fault that was active for most of it, or else the last one before it.
+/// Describes an outage, with the fault under which it began, or else the last one before it. Later faults only hit a
+/// cluster that was already down.
 fn describe(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
-    let shared = |fault: &FaultSummary| length(&overlap(span_ns, &span_of(fault)));
-    let earlier = faults.iter().filter(|fault| fault.start_ns < span_ns.end);
+    let onset_ns = span_ns.start..span_ns.end.min(span_ns.start.saturating_add(nanos(ONSET) + 1));
+    let is_active = |fault: &FaultSummary| !overlap(&onset_ns, &span_of(fault)).is_empty();
+    let was_injected = |fault: &FaultSummary| fault.effective || length(&span_of(fault)) >= OUTAGE_MIN;
+    let earlier = faults
+        .iter()
+        .filter(|fault| fault.start_ns < onset_ns.end && was_injected(fault));
     // Of equal maxima, this returns the last.
-    let cause = match earlier.max_by_key(|fault| shared(fault)) {
+    let cause = match earlier.max_by_key(|fault| is_active(fault)) {
         None => "before any fault".to_owned(),
         Some(fault) => {
-            let when = if shared(fault).is_zero() { "after" } else { "during" };
-            let name = match &fault.fault {
-                Fault::Recorded { name } => name,
-                _ => fault.kind.name(),
-            };
-            format!("{when} {name} {}", fault.nodes.iter().join(" "))
+            let when = if is_active(fault) { "during" } else { "after" };
+            format!("{when} {} {}", fault_name(fault), fault.nodes.iter().join(" "))
         }
     };
     let (seconds, from) = (length(span_ns).as_secs_f64(), moment(span_ns.start));
-    format!("no write was acknowledged for {seconds:.1} s from {from}, {cause}")
+    format!("no write was acknowledged for {seconds:.1} s, beginning at {from} {cause}")
 }
 
 /// The check that a cluster serves again within a limit while only a minority of its nodes is faulty.
@@ -280,7 +284,7 @@ impl AvailabilityCheck<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{Completion, NemesisEvent, PhaseEvent, Select, Seq};
+    use tribunal_history::{Completion, Fault, NemesisEvent, PhaseEvent, Select, Seq};
 
     use super::*;
     use crate::load::tests::{SECOND, busy_machine};
@@ -379,11 +383,15 @@ mod tests {
         for (outage, expected) in [
             (
                 7..10,
-                "no write was acknowledged for 4.0 s from 6.000 s, during pause n1",
+                "no write was acknowledged for 4.0 s, beginning at 6.000 s during pause n1",
+            ),
+            (
+                2..10,
+                "no write was acknowledged for 9.0 s, beginning at 1.000 s during pause n1 n2",
             ),
             (
                 12..13,
-                "no write was acknowledged for 2.0 s from 11.000 s, after pause n1",
+                "no write was acknowledged for 2.0 s, beginning at 11.000 s after pause n1",
             ),
             (0..0, "none of 100 ms or more"),
         ] {

@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -24,8 +24,8 @@ use crate::backend::{DiskModel, Leadership};
 use crate::spec::{FaultRequest, OptionalRequest, RunSpec};
 use crate::verdict::{counted, coverage};
 
-/// Largest number of untested faults that a headline names one by one.
-const NAMED_MAX: usize = 3;
+/// Largest number of untested faults that a headline names one by one. It covers the default faults.
+const NAMED_MAX: usize = 6;
 
 /// A part of a test that a run can leave untested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize)]
@@ -98,6 +98,25 @@ impl Aspect {
     }
 }
 
+/// The reason why a fault never took effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum FaultMiss {
+    /// The cluster has too few nodes for it.
+    NotApplicable,
+    NoEffect,
+    NoTurn,
+    /// The machine or the system does not support it.
+    Unavailable,
+}
+
+/// Returns the name by which a user selects a fault.
+pub(crate) fn fault_name(fault: &FaultSummary) -> &str {
+    match &fault.fault {
+        Fault::Recorded { name } => name,
+        _ => fault.kind.name(),
+    }
+}
+
 /// A run's description, and the events of it that decide its coverage.
 pub(crate) struct CoverageAccount<'a> {
     pub spec: &'a RunSpec,
@@ -132,7 +151,7 @@ impl CoverageAccount<'_> {
         };
         let faults = match self.untested_faults() {
             names if names.len() > NAMED_MAX => format!("{} kinds of faults", names.len()),
-            names => names.into_iter().join(", "),
+            names => names.into_keys().join(", "),
         };
         let untested = describe_untested(properties, &faults);
         format!("under {}{changes}{untested}", counted(effective, "fault"))
@@ -144,66 +163,84 @@ impl CoverageAccount<'_> {
             .any(|fault| fault.effective && request.includes(&fault.fault))
     }
 
-    /// Returns the names of the faults that were unavailable or had no turn, and of the requests that had no effect.
-    fn untested_faults(&self) -> BTreeSet<&str> {
-        let unavailable = self
-            .spec
-            .unavailable
-            .iter()
-            .filter_map(|missing| match missing.request {
-                OptionalRequest::Fault(kind) => Some(kind),
-                _ => None,
-            });
-        let kinds = unavailable.chain(self.not_tried.iter().copied());
-        let has_started = |name: &str| {
-            let mut started = self.faults.iter();
-            started.any(|fault| matches!(&fault.fault, Fault::Recorded { name: own } if own == name))
-        };
-        let custom = self.spec.nemesis.custom.iter().filter(|name| !has_started(name));
-        let missed = self
-            .spec
-            .requested
-            .faults
-            .iter()
-            .filter(|request| !self.has_taken_effect(request));
-        let names = custom.chain(missed.map(|request| &request.name)).map(String::as_str);
-        names.chain(kinds.map(|kind| kind.name())).collect()
+    /// Returns the requests that never took effect.
+    fn missed_requests(&self) -> impl Iterator<Item = &FaultRequest> {
+        let requests = self.spec.requested.faults.iter();
+        requests.filter(|request| !self.has_taken_effect(request))
+    }
+
+    /// Returns the names of all faults and requests that never took effect, each with the reason.
+    fn untested_faults(&self) -> BTreeMap<&str, FaultMiss> {
+        let applicable = crate::schedule::plan(self.spec).applicable();
+        let mut untested = BTreeMap::new();
+        untested.extend(
+            self.spec
+                .nemesis
+                .custom
+                .iter()
+                .map(|name| (name.as_str(), FaultMiss::NoTurn)),
+        );
+        for kind in self.not_tried {
+            let miss = match applicable.contains(kind) {
+                true => FaultMiss::NoTurn,
+                false => FaultMiss::NotApplicable,
+            };
+            untested.insert(kind.name(), miss);
+        }
+        for missing in &self.spec.unavailable {
+            if let OptionalRequest::Fault(kind) = missing.request {
+                untested.insert(kind.name(), FaultMiss::Unavailable);
+            }
+        }
+        untested.extend(self.faults.iter().map(|fault| (fault_name(fault), FaultMiss::NoEffect)));
+        for fault in self.faults.iter().filter(|fault| fault.effective) {
+            untested.remove(fault_name(fault));
+        }
+        for request in self.missed_requests() {
+            let miss = if self.faults.iter().any(|fault| request.includes(&fault.fault)) {
+                FaultMiss::NoEffect
+            } else if !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable) {
+                FaultMiss::NotApplicable
+            } else {
+                FaultMiss::NoTurn
+            };
+            untested.insert(&request.name, miss);
+        }
+        untested
     }
 
     fn requested_faults(&self) -> Option<Property> {
-        let (requests, untested) = (&self.spec.requested.faults, self.untested_faults());
-        let applicable = crate::schedule::plan(self.spec).applicable();
-        let missed = requests.iter().filter(|request| !self.has_taken_effect(request));
-        let by_reason = missed.map(|request| {
-            let reason = if self.faults.iter().any(|fault| request.includes(&fault.fault)) {
-                "had no effect; raise --time-limit, or see the reason among the faults of the report"
-            } else if !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable) {
-                "cannot be injected into this cluster; raise --nodes"
-            } else {
-                "had no turn; raise --time-limit"
-            };
-            (reason, &request.name)
-        });
-        let by_reason = by_reason.sorted().collect_vec();
-        let mut missed = by_reason.chunk_by(|one, other| one.0 == other.0).map(|group| {
+        let mut untested = self.untested_faults();
+        if untested.is_empty() {
+            return (!self.faults.is_empty()).then(|| Aspect::Faults.property(Outcome::Pass, "no fault was left out"));
+        }
+        // The defaults would hide what the user has to change.
+        let requested = self
+            .missed_requests()
+            .map(|request| request.name.as_str())
+            .collect_vec();
+        untested.retain(|name, _| requested.is_empty() || requested.contains(name));
+        let by_reason = untested.iter().map(|(name, miss)| (*miss, name)).sorted().collect_vec();
+        let mut reasons = by_reason.chunk_by(|one, other| one.0 == other.0).map(|group| {
             let names = listed(group.iter().map(|(_, name)| name));
-            format!("{names} {}", group[0].0)
+            format!("{names} {}", self.explain(group[0].0))
         });
-        Some(if !by_reason.is_empty() {
-            Aspect::Faults.untested(true, missed.join("; "))
-        } else if !untested.is_empty() {
-            let unavailable = self.spec.unavailable.iter();
-            let mut reasons = unavailable.filter(|missing| matches!(missing.request, OptionalRequest::Fault(_)));
-            let example = reasons
-                .next()
-                .map_or_else(String::new, |missing| format!(" ({missing})"));
-            let detail = format!("the run had no time or no support for {}{example}", listed(untested));
-            Aspect::Faults.untested(false, detail)
-        } else if self.faults.is_empty() {
-            return None;
-        } else {
-            Aspect::Faults.property(Outcome::Pass, "no fault was left out")
-        })
+        Some(Aspect::Faults.untested(!requested.is_empty(), reasons.join("; ")))
+    }
+
+    fn explain(&self, miss: FaultMiss) -> String {
+        match miss {
+            FaultMiss::NotApplicable => "cannot be injected into this cluster; raise --nodes".to_owned(),
+            FaultMiss::NoEffect => {
+                "had no effect; raise --time-limit, or see the reason among the faults of the report".to_owned()
+            }
+            FaultMiss::NoTurn => "had no turn; raise --time-limit".to_owned(),
+            FaultMiss::Unavailable => {
+                let mut unavailable = self.spec.unavailable.iter();
+                let example = unavailable.find(|missing| matches!(missing.request, OptionalRequest::Fault(_)));
+                format!("cannot be injected here ({})", example.into_iter().join(""))
+            }
+        }
     }
 
     fn leader_changes(&self) -> usize {
@@ -231,15 +268,16 @@ impl CoverageAccount<'_> {
             // Faults were aimed at a leader that was never known.
             (0, Leadership::Named) if self.leaders.is_empty() => aspect.untested(
                 !self.faults.is_empty(),
-                "`leader` never named a node; run `doctor` on the system file",
+                "`leader` never named a node; see its errors in tribunal.log, and raise timeouts.leader if it is slow",
             ),
-            // The system decides when another leader takes over, so a change is not required.
+            // The system decides when another leader takes over, so a change is not required. One may also have
+            // gone unseen while `leader` was failing.
             (0, Leadership::Named) if self.schedule.steps.is_empty() || self.spec.nemesis.adaptive_timing.is_some() => {
-                aspect.untested(false, "the leader never changed")
+                aspect.untested(false, "`leader` showed no change")
             }
             (0, Leadership::Named) => aspect.untested(
                 false,
-                "the leader never changed; with --fault-timing adaptive, faults last until a failover",
+                "`leader` showed no change; with --fault-timing adaptive, faults last until a failover",
             ),
             (0, _) if self.schedule.steps.iter().any(is_deposing) => {
                 aspect.untested(true, "the leader never changed, so elections were not tested")

@@ -150,7 +150,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         timing.held.insert(kind);
         if is_in_time {
             store.notice(&format!(
-                "held {kind} {nodes} until another node took over, after {took:.1} s"
+                "held {kind} {nodes} until the other nodes served again, after {took:.1} s"
             ));
             self.pause_schedule(AFTER_FAILOVER, || false).await;
         } else {

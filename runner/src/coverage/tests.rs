@@ -8,6 +8,9 @@ use crate::resolve::tests::resolved;
 const KILL: Fault = Fault::Kill { select: Select::All };
 const PAUSE: Fault = Fault::Pause { select: Select::All };
 
+/// The start time that marks a fault without an effect.
+const NO_EFFECT: u64 = 0;
+
 fn summary_of(fault: &Fault, start_ns: u64) -> FaultSummary {
     FaultSummary {
         step: 0,
@@ -16,7 +19,7 @@ fn summary_of(fault: &Fault, start_ns: u64) -> FaultSummary {
         nodes: vec![NodeId(1)],
         start_ns,
         stop_ns: None,
-        effective: true,
+        effective: start_ns != NO_EFFECT,
         detail: String::new(),
         ok_meanwhile: 0,
     }
@@ -117,6 +120,17 @@ fn a_named_fault_must_take_effect_and_a_dropped_default_is_named() {
     }
     let (code, text) = run("--nemesis=all");
     assert!(code == 0 && text.ends_with(" kinds of faults"), "{text}");
+}
+
+#[test]
+fn a_default_fault_without_an_effect_is_named() {
+    let machine = |capabilities: &mut Capabilities| {
+        capabilities.system.leadership = Leadership::Unknown;
+        capabilities.system.disk = DiskModel::Unused;
+        capabilities.defaults.nemesis = "kill,pause";
+    };
+    let (_, text) = verdict("", machine, &[(KILL, NO_EFFECT), (KILL, 20), (PAUSE, NO_EFFECT)]);
+    assert_eq!(text, "under 1 fault; not tested: pause");
 }
 
 #[test]

@@ -1,5 +1,10 @@
 //! Finds the cause of a crash in a node's log.
 
+use super::log_summary::is_problem;
+
+/// Number of lines at the end of a log in which an error without a stack trace can be the cause.
+const LAST_LINES: usize = 5;
+
 /// Number of lines after an exception, apart from stack frames, within which it can still be the cause. Servers on the
 /// JVM log their whole shutdown after it.
 const LINES_AFTER_MAX: usize = 100;
@@ -7,18 +12,24 @@ const LINES_AFTER_MAX: usize = 100;
 /// Maximum number of characters of a line.
 const LINE_MAX: usize = 300;
 
-/// Returns the last exception or panic of Go, Java, Python or Rust in a log, or else its last line. A server may have
-/// survived an exception, so the last line is added if other messages follow it.
+/// Returns the last exception or panic of Go, Java, Python or Rust in a log, or else an error near its end, or else its
+/// last line. A server may have survived an error, so the last line is added if other messages follow it.
 pub(super) fn crash_cause(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let last = clip(lines.last().unwrap_or(&""));
     let found = (0..lines.len()).rev().find_map(|index| exception(&lines[index..]));
-    let Some((exception, rest)) = found else { return last };
-    let later = rest.iter().enumerate().filter(|(index, _)| !is_frame(&rest[*index..]));
-    match later.count() {
-        0 => exception,
-        1..=LINES_AFTER_MAX => format!("{exception}; its last line: {last}"),
-        _ => last,
+    let found = found.map(|(exception, rest)| {
+        let later = (0..rest.len()).filter(|index| !is_frame(&rest[*index..]));
+        (later.count(), exception)
+    });
+    let error = || {
+        let mut end = lines.iter().rev().take(LAST_LINES).enumerate();
+        end.find_map(|(later, line)| is_problem(line).then(|| (later, clip(line))))
+    };
+    match found.filter(|(later, _)| *later <= LINES_AFTER_MAX).or_else(error) {
+        Some((0, cause)) => cause,
+        Some((_, cause)) => format!("{cause}; its last line: {last}"),
+        None => last,
     }
 }
 
@@ -82,6 +93,11 @@ mod tests {
             ),
             (format!("{python}{}disk full\n", "served\n".repeat(200)), "disk full"),
             ("Traceback (most recent call last):\n  File".to_owned(), "File"),
+            (
+                "  [ERROR] bad node id\n  [INFO] exit code 1\n".to_owned(),
+                "[ERROR] bad node id; its last line: [INFO] exit code 1",
+            ),
+            (format!("[ERROR] slow peer\n{}", "served\n".repeat(5)), "served"),
             (String::new(), ""),
         ] {
             assert_eq!(crash_cause(&log), expected);

@@ -42,6 +42,14 @@ const LINE_MAX: usize = 400;
 /// Number of bytes at the end of the log that are searched.
 const SEARCHED_BYTES: u64 = 1 << 20;
 
+/// Returns true if a line of a log looks like the report of a problem.
+pub(super) fn is_problem(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
+    // Stack frames name exceptions and panics too.
+    let is_frame = line.starts_with([' ', '\t']) && (line.contains('(') || line.contains(", line "));
+    !is_frame && MARKS.iter().any(|mark| line.contains(mark))
+}
+
 /// Returns the lines of a log that report a problem, each kind once, and its last lines. If no line looks like a report,
 /// it returns more of the last ones.
 pub(super) fn log_summary(log: &Path) -> String {
@@ -49,10 +57,7 @@ pub(super) fn log_summary(log: &Path) -> String {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let mut kinds = BTreeSet::new();
     let problems = (0..lines.len()).rev().filter(|&index| {
-        let line = lines[index].to_ascii_lowercase();
-        // Stack frames name exceptions and panics too.
-        let is_frame = line.starts_with([' ', '\t']) && (line.contains('(') || line.contains(", line "));
-        !is_frame && MARKS.iter().any(|mark| line.contains(mark)) && kinds.insert(tribunal_history::log::kind(&line))
+        is_problem(lines[index]) && kinds.insert(tribunal_history::log::kind(&lines[index].to_ascii_lowercase()))
     });
     let mut shown: BTreeSet<usize> = problems.take(PROBLEMS).collect();
     let last = if shown.is_empty() { LAST + PROBLEMS } else { LAST };

@@ -3,8 +3,8 @@
 //! Each is a program, or `@client`: a request to a client process that is kept for the node. That process is separate
 //! from the workload's clients, and nothing that it does is part of the history.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use tribunal_maelstrom::{Body, ErrorCode};
 use super::clients::ClientFactory;
 use super::commands::{CommandError, CommandRunner};
 use super::lock;
+use crate::harness::Harness;
 use crate::messages::MessageClient;
 use crate::system::file::SystemFile;
 
@@ -28,6 +29,9 @@ const DUMP_BYTES_MAX: usize = 64 << 20;
 
 /// The words that `leader` may print on the leader itself, in place of a name.
 const IS_LEADER: [&str; 5] = ["true", "t", "leader", "primary", "master"];
+
+/// Maximum number of different errors of `leader` that are logged.
+const LEADER_ERRORS_MAX: usize = 20;
 
 /// A request of the client protocol that is not part of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +85,8 @@ pub(super) struct Probes {
     pub(super) clients: ClientFactory,
     /// The client that is kept for each node, once a probe has needed it.
     kept: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
+    /// The errors of `leader` that have been logged.
+    leader_errors: Mutex<BTreeSet<String>>,
 }
 
 impl Probes {
@@ -89,6 +95,7 @@ impl Probes {
             commands,
             clients,
             kept: Mutex::default(),
+            leader_errors: Mutex::default(),
         }
     }
 
@@ -178,7 +185,8 @@ impl Probes {
 
     /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
     pub(super) async fn named_leader(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
-        let output = self.run(file, Probe::Leader, asked).await.ok()?;
+        let output = self.run(file, Probe::Leader, asked).await;
+        let output = output.inspect_err(|error| self.log_leader_error(asked, error)).ok()?;
         let word = output.split_whitespace().next()?;
         if IS_LEADER.contains(&word.to_ascii_lowercase().as_str()) {
             return Some(asked);
@@ -201,6 +209,14 @@ impl Probes {
         only(word, &["client", "peer", "link"])
             .or_else(|| only(host, &["name", "host", "link_host"]))
             .or_else(by_host_name)
+    }
+
+    /// Logs each error once. They are normal during faults, but they also explain a leader that was never seen.
+    fn log_leader_error(&self, node: NodeId, error: &ProbeError) {
+        let mut logged = lock(&self.leader_errors);
+        if logged.len() < LEADER_ERRORS_MAX && logged.insert(error.to_string()) {
+            Harness::current().log(|| tracing::info!("`leader` failed on {node}: {error}"));
+        }
     }
 }
 
