@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use tribunal_clients::{Api, BuiltInClient, Options};
-use tribunal_history::{Outcome, Property};
+use tribunal_history::{Outcome, Property, Report};
 use tribunal_reports::SERVER_PROPERTY;
 use tribunal_reports::statements::{self, Statements};
 
@@ -23,6 +23,20 @@ pub(crate) struct ClientChoice {
     pub options: Options,
 }
 
+impl ClientChoice {
+    /// Returns the built-in client of a run's system, with the settings of that run.
+    pub fn of(spec: &RunSpec) -> Option<Self> {
+        let Self { api, options } = spec.system.built_in_client.clone()?;
+        let options = Options {
+            seed: spec.seed,
+            workload: spec.clients.workload.name().to_owned(),
+            isolation: spec.config.isolation_level().or(options.isolation),
+            ..options
+        };
+        Some(Self { api, options })
+    }
+}
+
 /// The built-in client of a run.
 pub(crate) struct ActiveClient {
     pub client: Arc<BuiltInClient>,
@@ -34,13 +48,7 @@ pub(crate) struct ActiveClient {
 impl ActiveClient {
     /// Creates the client of a run, if its system has a built-in one.
     pub fn of(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
-        let ClientChoice { api, options } = spec.system.built_in_client.clone()?;
-        let options = Options {
-            seed: spec.seed,
-            workload: spec.clients.workload.name().to_owned(),
-            isolation: spec.config.isolation_level().or(options.isolation),
-            ..options
-        };
+        let ClientChoice { api, options } = ClientChoice::of(spec)?;
         let path = dir.join(statements::FILE);
         let file = Arc::new(Mutex::new(tribunal_history::file::create(&path).map(BufWriter::new)));
         let (recorder, shared) = (recorder.clone(), Arc::clone(&file));
@@ -54,6 +62,14 @@ impl ActiveClient {
         };
         let client = Arc::new(BuiltInClient::new(api, options, Some(Box::new(sink))));
         Some(Self { client, path, file })
+    }
+
+    /// Removes the file of statements, which is large, unless a finding refers to it.
+    pub fn discard_unused_statements(&self, report: &Report) -> Result<(), RunError> {
+        match report.findings.is_empty() && self.path.exists() {
+            true => std::fs::remove_file(&self.path).map_err(RunError::write(&self.path)),
+            false => Ok(()),
+        }
     }
 
     /// Removes the run's data from the server, and returns the property that describes the server.

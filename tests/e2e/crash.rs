@@ -4,10 +4,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tribunal::world::process::try_own_disks;
 use tribunal_history::{Record as _, Report};
+use tribunal_runner::Test;
 
 use crate::support;
 
@@ -76,7 +78,7 @@ fn assert_found(directory: &TempDir, system: &str, words: &str) {
 /// Gives the test more time for as long as it has covered too little.
 fn assert_passes(directory: &TempDir, flags: &str) {
     let attempt = |ms| tribunal(directory, &format!("crash-test --seed 1 --time-limit {ms}ms {flags}"));
-    let attempts = [700, 2_000, 8_000, 30_000].into_iter().map(attempt);
+    let attempts = [1_000, 4_000, 15_000, 60_000].into_iter().map(attempt);
     let (code, output) = attempts
         .into_iter()
         .find(|(code, _)| *code != 3)
@@ -96,7 +98,10 @@ fn every_class_of_bug_is_found_and_explained() {
 #[test]
 fn the_corrected_stores_pass() {
     let Some(directory) = stores() else { return };
-    for (store, _) in STORES {
+    // Without their bugs, the other stores are the same as one of these.
+    let distinct =
+        "truncate-large commit-in-header commit-in-log log-deleted-early mmap-without-sync sync-retry dir-after-create";
+    for store in distinct.split(' ') {
         assert_passes(&directory, &format!("--system stores.toml:store={store},bug=off"));
     }
     assert_passes(
@@ -119,8 +124,9 @@ fn a_finding_keeps_its_files_and_can_be_repeated() {
     );
     assert!(!run.join("workers").exists());
     let report = Report::load(&run.join("report.json")).expect("the report");
+    assert!(report.findings[0].sentence.len() < 700, "{:?}", report.findings[0]);
     assert!(
-        report.commands[0].contains(" crash-test --seed 1 --system"),
+        report.commands[0].contains(" crash-test --filesystem posix --seed 1 --system"),
         "{:?}",
         report.commands
     );
@@ -132,15 +138,39 @@ fn a_finding_keeps_its_files_and_can_be_repeated() {
 }
 
 #[test]
-fn a_flood_a_hang_and_a_failed_integrity_check_are_findings() {
+fn a_flood_a_hang_a_bad_response_and_a_failed_integrity_check_are_findings() {
     let Some(directory) = stores() else { return };
     assert_found(&directory, "stores.toml:store=flood", "the node floods its output");
+    assert_found(&directory, "stores.toml:store=babble", "does not follow the protocol");
     let file = fs::read_to_string(directory.path().join("stores.toml")).expect("read");
     fs::write(directory.path().join("short.toml"), file.replace("10s", "3s")).expect("written");
     assert_found(&directory, "short.toml:store=hang", "the node does not start");
     let check = "integrity = \"sh -c 'test $(wc -c < {data}/log) -lt 20'\"\n";
     fs::write(directory.path().join("checked.toml"), check.to_owned() + &file).expect("written");
     assert_found(&directory, "checked.toml", "the integrity check fails");
+    let check = "integrity = \"test -s {data}/log\"\n";
+    fs::write(directory.path().join("checked.toml"), check.to_owned() + &file).expect("written");
+    assert_passes(&directory, "--system checked.toml");
+}
+
+#[test]
+fn a_rust_test_and_a_campaign_can_run_a_crash_test() {
+    let Some(directory) = stores() else { return };
+    let system = "stores.toml:store=dir-after-rename";
+    tribunal_runner::use_tribunal_program(support::program());
+    let builder = Test::builder().system(directory.path().join(system)).crash_test();
+    let builder = builder.enable("fail-fast").time_limit(Duration::from_secs(120));
+    builder
+        .runs_dir(directory.path())
+        .run()
+        .expect("a report")
+        .assert_violated();
+
+    let flags = "crash-test = true\nfail-fast = true\ntime-limit = \"2m\"";
+    let campaign = format!("seeds = 1\n[[runs]]\nsystem = \"{system}\"\n{flags}\n");
+    fs::write(directory.path().join("campaign.toml"), campaign).expect("written");
+    let (code, output) = tribunal(&directory, "campaign campaign.toml");
+    assert!(code == 1 && output.contains("rename of new to snapshot"), "{output}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs the node once: with a workload, or to recover from a crash state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -147,6 +147,7 @@ impl<'a> Executor<'a> {
         if let Script::Workload(workload) = script {
             (settings.is_paced, settings.failing_sync) = (true, workload.failing_sync.clone());
         }
+        let known_errors = node.cluster().troubles().all();
         node.start(files, &settings)?;
         let client = self.client.take().unwrap_or_else(|| {
             let world = &ProcessWorld::new(self.env.clone(), node.cluster());
@@ -173,17 +174,15 @@ impl<'a> Executor<'a> {
         };
         let ended = tokio::select! {
             biased;
-            ended = watch(shared, node) => ended,
+            ended = watch(shared, node, &known_errors) => ended,
             ended = session.run(script) => ended.err(),
         };
+        let ended = protocol_symptom(node, &known_errors).or(ended);
         // A client often notices an exit first.
         let ended = ended.map(|symptom| exit_symptom(node).unwrap_or(symptom));
         node.kill().await?;
         if let Some(error) = node.harness_error() {
             bail!(error);
-        }
-        if let Some(error) = node.cluster().troubles().all().keys().next() {
-            bail!("the client does not follow the protocol: {error}");
         }
         let (client, mut execution) = (session.client, session.execution);
         execution.steps = std::mem::take(&mut lock(&session.recorder.steps));
@@ -199,21 +198,29 @@ impl<'a> Executor<'a> {
 
 pub(super) const EXITS: &str = "the node exits";
 
+pub(super) const BREAKS_PROTOCOL: &str = "the client does not follow the protocol";
+
+/// Returns the client's first protocol error that is not counted in `known`. Corrupt data can cause one.
+fn protocol_symptom(node: &SingleNode, known: &BTreeMap<String, u64>) -> Option<Symptom> {
+    let mut errors = node.cluster().troubles().all().into_iter();
+    let new = errors.find(|(error, count)| known.get(error) != Some(count));
+    new.map(|(error, _)| Symptom::new(BREAKS_PROTOCOL, &error))
+}
+
 fn exit_symptom(node: &SingleNode) -> Option<Symptom> {
     node.exit().map(|exit| Symptom::new(EXITS, &exit))
 }
 
 /// Completes when the node misbehaves, or without a symptom when the test is stopped.
-async fn watch(shared: &SharedSearch, node: &SingleNode) -> Option<Symptom> {
-    let (control, log) = (node.control(), node.log());
+async fn watch(shared: &SharedSearch, node: &SingleNode, known_errors: &BTreeMap<String, u64>) -> Option<Symptom> {
+    let control = node.control();
     while !shared.is_stopped() {
         sleep(WATCH_INTERVAL).await;
-        if let Some(symptom) = exit_symptom(node) {
+        if let Some(symptom) = exit_symptom(node).or_else(|| protocol_symptom(node, known_errors)) {
             return Some(symptom);
         }
-        let printed = log.metadata().map_or(0, |log| log.len());
         for (kind, size, limit) in [
-            ("the node floods its output", printed, LOG_BYTES_MAX),
+            ("the node floods its output", node.printed_bytes(), LOG_BYTES_MAX),
             (
                 "the node floods its disk",
                 control.recorded_bytes(),
@@ -331,16 +338,8 @@ impl ClientSession<'_> {
             }
         }
         (lock(&self.recorder.steps).iter_mut()).for_each(|step| step.is_read_back = true);
-        if self
-            .executor
-            .shared
-            .test
-            .spec
-            .clients
-            .workload
-            .profile()
-            .checks_liveness
-        {
+        let spec = &self.executor.shared.test.spec;
+        if spec.clients.workload.profile().checks_liveness {
             let write = |generator: &mut dyn Generator| generator.write(&first);
             self.retry(&mut *generator, "writes fail", write).await?;
         }

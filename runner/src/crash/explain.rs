@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use regex_lite::Regex;
 use tribunal_history::{AnomalyClass, Event, Finding};
 use tribunal_reports::{FileOperationMark as Mark, FileOperationRow};
 use tribunal_workload::Completion;
-use tribunal_world_process::disk::model::{DiskModel, FileTree};
+use tribunal_world_process::disk::model::FileTree;
 
 use super::execute::{ClientStep, Symptom};
 use super::recording::{CrashKind, CrashState};
@@ -24,20 +25,42 @@ const LOST_ROWS_MAX: usize = 12;
 pub(super) struct FailedState {
     pub state: CrashState,
     pub symptom: Symptom,
-    /// The client's operations during the recovery.
-    pub steps: Vec<ClientStep>,
     pub history: Vec<Event>,
     /// The end of the node's output during the recovery.
     pub log: String,
+    pub conditions: BTreeSet<Condition>,
+}
+
+/// Something that a failure may depend on. A finding with fewer conditions is simpler or more serious.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    /// This kind of change is lost.
+    Loses(String),
+    /// Level `ext4` does not allow the state.
+    Posix,
+    SecondCrash,
+    /// No operation has been acknowledged.
+    NoResponse,
+    /// No acknowledged write is lost, only data that a read returned after a plain kill.
+    ReadAfterKill,
+}
+
+impl FailedState {
+    /// Returns true if it fails in the same way as `other`.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let needs_reads = |failed: &Self| failed.conditions.contains(&Condition::ReadAfterKill);
+        self.symptom.kind == other.symptom.kind && needs_reads(self) == needs_reads(other)
+    }
+
+    pub fn is_ext4(&self) -> bool {
+        !self.conditions.contains(&Condition::Posix)
+    }
 }
 
 /// The failing states that share a cause, with the smallest of them.
 pub(super) struct CrashFinding {
     symptom: String,
-    cause: BTreeSet<String>,
-    /// True if the finding needs a plain kill and a read, and loses no acknowledged write.
-    pub needs_reads: bool,
-    pub is_ext4: bool,
+    conditions: BTreeSet<Condition>,
     pub states: u64,
     pub headline: String,
     pub finding: Finding,
@@ -48,20 +71,17 @@ pub(super) struct CrashFinding {
 }
 
 impl CrashFinding {
-    pub fn new(failed: FailedState, model: &DiskModel, is_ext4: bool, needs_reads: bool) -> Self {
+    pub fn new(failed: FailedState) -> Self {
+        let (is_ext4, model) = (failed.is_ext4(), failed.state.model());
         let FailedState { state, symptom, .. } = failed;
         let (unsynced, origin) = (model.unsynced(), state.recording.origin.as_ref());
         let is_after_kill = state.recording.kind == CrashKind::AfterKill;
         let mut sentences = Vec::new();
         let mut earlier_loss = String::new();
-        let mut is_ext4 = is_ext4;
         if let Some(origin) = origin.filter(|_| is_after_kill) {
             sentences.push(format!("The node was killed {}, and restarted.", moment(origin)));
         } else if let Some(origin) = origin {
-            let first = origin.recording.model(origin.position);
-            let on_ext4 = first.unsynced().restrict(super::Level::Ext4, &origin.loss);
-            is_ext4 &= first.state(&on_ext4).digest() == first.state(&origin.loss).digest();
-            earlier_loss = first.unsynced().describe(&origin.loss);
+            earlier_loss = origin.model().unsynced().describe(&origin.loss);
             sentences.push(format!("The power failed {}{}.", moment(origin), and(&earlier_loss)));
         }
         let loss = unsynced.describe(&state.loss);
@@ -75,11 +95,14 @@ impl CrashFinding {
             true => "That lost no unsynced change, so a plain kill would do the same.".to_owned(),
             false => unsynced.missing_sync(&state.loss),
         });
+        if failed.conditions.contains(&Condition::NoResponse) {
+            sentences.push("No operation had been acknowledged yet.".to_owned());
+        }
         sentences.push(match is_ext4 {
-            true => "This can happen on ext4 and XFS.".to_owned(),
-            false => "POSIX allows this state, but it is not one of those of `--filesystem ext4`.".to_owned(),
+            true => "This can happen on ext4 or XFS.".to_owned(),
+            false => "POSIX allows this state, but ext4 and XFS do not produce it by default.".to_owned(),
         });
-        if needs_reads {
+        if failed.conditions.contains(&Condition::ReadAfterKill) {
             let remark = "No acknowledged write was lost, only data that a read returned after the kill, which \
                           `--filesystem ext4` tolerates.";
             sentences.push(remark.to_owned());
@@ -102,12 +125,10 @@ impl CrashFinding {
                 .find(" T1 must precede T")
                 .unwrap_or(finding.sentence.len()),
         );
-        finding.sentence = format!("{lead} {}{edges}", sentences.join(" "));
+        finding.sentence = format!("{} {}{edges}", with_short_lists(lead), sentences.join(" "));
         Self {
             symptom: symptom.kind,
-            cause: unsynced.cause(&state.loss),
-            needs_reads,
-            is_ext4,
+            conditions: failed.conditions,
             states: 1,
             headline: format!("{effect} · {cause}"),
             finding,
@@ -118,12 +139,30 @@ impl CrashFinding {
         }
     }
 
-    /// Returns true if a state fails in the same way, and has lost at least the same kinds of change.
-    pub fn explains(&self, failed: &FailedState, cause: &BTreeSet<String>) -> bool {
-        // A finding about reads must not hide the loss of a write.
-        let is_comparable = !self.needs_reads || failed.state.recording.kind == CrashKind::AfterKill;
-        self.symptom == failed.symptom.kind && self.cause.is_subset(cause) && is_comparable
+    /// Returns true if a state fails in the same way, and meets all conditions of this finding.
+    pub fn explains(&self, failed: &FailedState) -> bool {
+        self.symptom == failed.symptom.kind && self.conditions.is_subset(&failed.conditions)
     }
+
+    /// Returns true if it explains all states that `other` does.
+    pub fn replaces(&self, other: &Self) -> bool {
+        self.symptom == other.symptom && self.conditions.is_subset(&other.conditions)
+    }
+
+    /// Returns a key that sorts the most serious finding first.
+    pub fn rank(&self) -> impl Ord + use<> {
+        use Condition::{NoResponse, Posix, ReadAfterKill, SecondCrash};
+        let has = [ReadAfterKill, NoResponse, Posix, SecondCrash].map(|one| self.conditions.contains(&one));
+        (has, self.conditions.len())
+    }
+}
+
+/// Leaves out the middle of long lists. A recovery reads everything that the workload has written.
+fn with_short_lists(sentence: &str) -> String {
+    let list = Regex::new(r"\[((?:[^\s\[\]]+ ){4})(?:[^\s\[\]]+ ){4,}((?:[^\s\[\]]+ ){3}[^\s\[\]]+)\]");
+    list.expect("a valid pattern")
+        .replace_all(sentence, "[$1… $2]")
+        .into_owned()
 }
 
 fn and(clause: &str) -> String {
@@ -142,14 +181,14 @@ fn moment(state: &CrashState) -> String {
         .map(|last| &state.recording.operations[last])
     {
         Some(last) => format!("after \"{} {}\"", last.verb(), last.name()),
-        None => "before the first file operation".to_owned(),
+        None => "before the node changed any file".to_owned(),
     }
 }
 
 /// Returns every file operation and response up to a crash. `later` has what a later power failure did to the operations,
 /// by their number in the model.
 fn rows_of(state: &CrashState, later: &BTreeMap<usize, Option<String>>, crash: &str) -> Vec<FileOperationRow> {
-    let (recording, model) = (&state.recording, state.recording.model(state.position));
+    let (recording, model) = (&state.recording, state.model());
     let mut outcomes = later.clone();
     if crash != KILL {
         // An operation may have made several changes, of which the lost ones count.

@@ -9,7 +9,8 @@
 //! | `execute` | runs the node once, with a workload or a recovery |
 //! | `recording` | turns such a run into crash states and their histories |
 //! | `queue` | decides which state comes next |
-//! | `search` | the loop of a worker, and the reduction of a failing state |
+//! | `search` | the loop of a worker |
+//! | `search::reduce` | confirms and reduces a failing state |
 //! | `explain`, `report` | the findings, the coverage and the verdict |
 #![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
 
@@ -123,6 +124,8 @@ struct SearchResults {
     /// The coverage of the workload's recordings, by the kind of the operation before the crash.
     coverage: BTreeMap<String, KindCoverage>,
     findings: Vec<CrashFinding>,
+    /// The headlines of findings that have not been displayed yet.
+    news: Vec<String>,
     /// The history of the first recording.
     history: Vec<Event>,
     /// The exit of the node during a workload without any fault.
@@ -174,7 +177,7 @@ pub(crate) async fn run(
         let (shared, numbers) = (Arc::clone(&shared), AtomicUsize::new(0));
         move || {
             // A worker waits for its node for about a third of the time.
-            on_threads(cores() * 3 / 2, || {
+            on_threads((cores() * 3).div_ceil(2), || {
                 let work = search::work(&shared, numbers.fetch_add(1, Ordering::SeqCst));
                 if let Err(error) = block_on(shared.harness.scope(work)) {
                     shared.harness.report(error);
@@ -182,7 +185,7 @@ pub(crate) async fn run(
             })
         }
     }));
-    let (mut is_interrupted, mut announced) = (false, 0);
+    let mut is_interrupted = false;
     let ended = loop {
         tokio::select! {
             ended = &mut workers => break ended,
@@ -190,11 +193,10 @@ pub(crate) async fn run(
             () = tokio::time::sleep(TICK) => {}
         }
         shared.stop.fetch_or(is_interrupted, Ordering::SeqCst);
-        let results = lock(&shared.results);
-        for finding in &results.findings[announced..] {
-            progress.notice(&format!("VIOLATED: {}", finding.headline));
+        let mut results = lock(&shared.results);
+        for headline in results.news.drain(..) {
+            progress.notice(&format!("VIOLATED: {headline}"));
         }
-        announced = results.findings.len();
         let left = shared
             .deadline
             .get()

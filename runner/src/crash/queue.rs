@@ -105,6 +105,11 @@ impl StateQueue {
         Some(candidate)
     }
 
+    /// Returns true if a class with one of the simplest losses has never been tried.
+    pub fn has_simple_untried(&self) -> bool {
+        (self.0.values()).any(|class| class.complexity == 0 && class.tries[1].load(Ordering::Relaxed) == 0)
+    }
+
     /// Returns the number of classes with a waiting state.
     pub fn classes(&self) -> usize {
         self.0.len()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tribunal_history::{Cause, CauseCode, Event, Invocation, NodeId, Phase, PhaseEvent, ProcessId, Seq};
 use tribunal_workload::Completion;
 use tribunal_world_process::disk::FileOperation;
-use tribunal_world_process::disk::model::{DiskModel, Loss, UnknownPath};
+use tribunal_world_process::disk::model::{DiskModel, Level, Loss, UnknownPath};
 
 use super::execute::{ClientStep, Execution};
 
@@ -132,6 +132,37 @@ impl Recording {
 }
 
 impl CrashState {
+    /// Returns true if level `ext4` allows its files, and those of the crash before it.
+    pub fn is_ext4(&self) -> bool {
+        let model = self.model();
+        let on_ext4 = model.unsynced().restrict(Level::Ext4, &self.loss);
+        (on_ext4 == self.loss || model.state(&on_ext4).digest() == model.state(&self.loss).digest())
+            && self.recording.origin.as_ref().is_none_or(Self::is_ext4)
+    }
+
+    /// Returns the disk right before the power failure.
+    pub fn model(&self) -> DiskModel {
+        self.recording.model(self.position)
+    }
+
+    /// Returns the state at the same position with another loss.
+    pub fn with(&self, loss: Loss) -> Self {
+        Self { loss, ..self.clone() }
+    }
+
+    /// Returns the state with the same loss at an earlier position, if there is one.
+    pub fn backdated(&self, position: usize, level: Level) -> Option<Self> {
+        let (recording, earlier) = (Arc::clone(&self.recording), self.recording.model(position));
+        let loss = self.model().unsynced().backdate(&self.loss, earlier.unsynced())?;
+        let is_possible =
+            recording.clock(position) >= recording.setup_end && earlier.unsynced().restrict(level, &loss) == loss;
+        is_possible.then_some(Self {
+            recording,
+            position,
+            loss,
+        })
+    }
+
     /// Returns the client's operations up to the power failure, which is the last moment before the next file operation.
     ///
     /// What a program reads after a plain kill may not be durable yet. Unless `trusts_reads`, those reads count as

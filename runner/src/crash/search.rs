@@ -1,5 +1,7 @@
 //! The loop of a worker: record, try crash states, and reduce those that fail.
 
+mod reduce;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
@@ -11,29 +13,28 @@ use anyhow::{Context as _, anyhow, bail};
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use tribunal_clients::BuiltInClient;
 use tribunal_history::{Event, Finding, Outcome, PropertyClass};
 use tribunal_workload::Completion;
 use tribunal_workload::definition::Demand;
 use tribunal_world_process::cluster::SingleNode;
-use tribunal_world_process::disk::model::{DiskModel, FileTree, Level, Loss, LossPattern};
+use tribunal_world_process::disk::model::{DiskModel, FileTree, Level, LossPattern};
 use tribunal_world_process::log_tail;
 
-use super::execute::{DEPTH_MAX, EXITS, Execution, Executor, Script, Symptom, WorkloadScript};
-use super::explain::{CrashFinding, FailedState};
+use super::execute::{BREAKS_PROTOCOL, DEPTH_MAX, EXITS, Execution, Executor, Script, Symptom, WorkloadScript};
 use super::queue::{Candidate, StateQueue};
 use super::recording::{CrashKind, CrashState, Recording, history};
 use super::{SharedSearch, WORKERS_DIR};
+use crate::built_in::ClientChoice;
 use crate::threads::lock;
 use crate::{History, check, exercised, headline};
 
-/// The numbers of client operations in successive recordings. Long ones reach compactions and checkpoints.
-const WORKLOAD_LENGTHS: [usize; 3] = [250, 60, 1_000];
+/// The numbers of client operations in successive recordings, and of the states that are tried from each. A short one
+/// gives quick and small findings, and a long one reaches compactions and checkpoints.
+const ROUNDS: [(usize, u64); 3] = [(60, 300), (1_000, 2_000), (250, 2_000)];
 
 /// Number of client operations after the one whose sync fails, to give the program time to build on the lost pages.
 const STEPS_AFTER_FAILED_SYNC: usize = 45;
-
-/// Number of states after which a worker makes a new recording.
-const ROUND_STATES_MAX: u64 = 2_000;
 
 /// The percentage of the time that each kind of crash gets.
 const SHARES: [(CrashKind, u32); 4] = [
@@ -49,17 +50,12 @@ const RECORDINGS_BYTES_MAX: u64 = 256 << 20;
 /// Shortest wait for a node. A state that fails by a timeout is tried again with the whole liveness bound.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// Time after which the reduction of a failing state ends.
-const REDUCTION_TIME: Duration = Duration::from_secs(8);
-
-/// Number of findings after which further failing states are only counted.
-const FINDINGS_MAX: usize = 10;
-
 /// Runs the worker with this number until the test is over.
 pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result<()> {
     let (spec, dir) = (&shared.test.spec, shared.dir.join(WORKERS_DIR).join(number.to_string()));
     let config = shared.test.backend.driver().single_node(spec, &dir);
-    let node = SingleNode::open(config.context("the system cannot run as a single node")?)?;
+    let client = ClientChoice::of(spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
+    let node = SingleNode::open(config.context("the system cannot run as a single node")?, client)?;
     let Some(files) = crate::run::unless_stopped(&shared.stop, prepare(shared, &node, number)).await else {
         return Ok(());
     };
@@ -79,8 +75,8 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
         if shared.is_over() {
             break;
         }
-        let length = WORKLOAD_LENGTHS[(round * (number + 1)) % WORKLOAD_LENGTHS.len()];
-        worker.search(length, round == 0).await?;
+        let (length, states_max) = ROUNDS[(round + number) % ROUNDS.len()];
+        worker.search(length, states_max, round == 0).await?;
     }
     Ok(())
 }
@@ -135,8 +131,15 @@ impl Round {
         self.queues.get(&kind).map_or(0, StateQueue::classes)
     }
 
-    /// Returns the kind of crash that is furthest behind its share of the time.
-    fn next_kind(&self) -> Option<CrashKind> {
+    /// Returns the kind of crash that is furthest behind its share of the time. The simplest states of the workload get
+    /// up to `head_start` before all others, since they make the clearest findings.
+    fn next_kind(&self, head_start: Duration) -> Option<CrashKind> {
+        let first = CrashKind::Workload;
+        if self.spent.get(&first).is_none_or(|spent| *spent < head_start)
+            && self.queues.get(&first).is_some_and(StateQueue::has_simple_untried)
+        {
+            return Some(first);
+        }
         let has_work = |kind| self.classes(kind) > 0 || kind == CrashKind::FailedSync && !self.failing_syncs.is_empty();
         let kinds = SHARES.into_iter().filter(|(kind, _)| has_work(*kind));
         let next = kinds.min_by_key(|(kind, share)| self.spent.get(kind).copied().unwrap_or_default() / *share);
@@ -152,7 +155,7 @@ impl Round {
 
 impl SearchWorker<'_> {
     /// Records a workload of this length, and tries its states.
-    async fn search(&mut self, length: usize, is_first: bool) -> anyhow::Result<()> {
+    async fn search(&mut self, length: usize, states_max: u64, is_first: bool) -> anyhow::Result<()> {
         let script = WorkloadScript {
             seed: self.rng.random(),
             operations: length,
@@ -170,8 +173,8 @@ impl SearchWorker<'_> {
         self.enqueue(&mut round, &recording, "");
         let mut tried = 0;
         while let Some(kind) = round
-            .next_kind()
-            .filter(|_| !self.shared.is_over() && tried < ROUND_STATES_MAX)
+            .next_kind(script.time)
+            .filter(|_| !self.shared.is_over() && tried < states_max)
         {
             let began = Instant::now();
             if let Some(candidate) = round.queues.entry(kind).or_default().take(&mut self.rng) {
@@ -216,6 +219,9 @@ impl SearchWorker<'_> {
         if kind == CrashKind::Workload {
             let (log, problem) = (self.executor.node.log(), execution.symptom.as_ref());
             let exit = problem.map(|symptom| symptom.sentence.replace("After the crash, ", ""));
+            if let Some(error) = exit.as_ref().filter(|exit| exit.starts_with(BREAKS_PROTOCOL)) {
+                bail!("{}", error.trim_end_matches('.'));
+            }
             let completions = || execution.steps.iter().filter_map(|step| step.completion.as_ref());
             if !completions().any(|completion| matches!(completion, Completion::Ok(_))) {
                 let cause = completions().find_map(|completion| match completion {
@@ -325,8 +331,8 @@ impl SearchWorker<'_> {
         };
         *lock(&self.shared.results).tried.entry(kind).or_default() += 1;
         if execution.symptom.is_some() {
-            self.investigate(self.failure(state, execution), &model, had_client)
-                .await?;
+            let failed = self.failure(state, execution)?;
+            self.investigate(failed, had_client).await?;
         } else if has_sequel {
             let (kind, context) = match is_kill {
                 true => (CrashKind::AfterKill, point),
@@ -405,117 +411,6 @@ impl SearchWorker<'_> {
         }
         let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
         Ok(failed.map(|property| Symptom::new("a check fails", &property.detail)))
-    }
-
-    /// Collects what a finding needs from a recovery that has just failed.
-    fn failure(&self, state: CrashState, execution: Execution) -> FailedState {
-        FailedState {
-            history: history(&state.steps(self.shared.level == Level::Posix), &execution.steps),
-            symptom: execution.symptom.expect("it has failed"),
-            steps: execution.steps,
-            log: log_tail(&self.executor.node.log(), 200),
-            state,
-        }
-    }
-
-    /// Tries the position of `state` with another loss, and returns the failure if there is one.
-    async fn retry(
-        &mut self,
-        (state, model): (&CrashState, &DiskModel),
-        loss: Loss,
-        patience: Duration,
-    ) -> anyhow::Result<Option<FailedState>> {
-        let state = CrashState { loss, ..state.clone() };
-        self.executor.client = None;
-        let execution = self.recover(&state, &model.state(&state.loss), patience).await?;
-        let failed = execution.filter(|execution| execution.symptom.is_some());
-        Ok(failed.map(|execution| self.failure(state, execution)))
-    }
-
-    /// Counts a failure toward the finding that explains it, and returns false if there is none.
-    fn is_known(&self, failed: &FailedState, model: &DiskModel) -> bool {
-        let cause = model.unsynced().cause(&failed.state.loss);
-        let mut results = lock(&self.shared.results);
-        let is_full = results.findings.len() >= FINDINGS_MAX;
-        let known = results
-            .findings
-            .iter_mut()
-            .find(|finding| finding.explains(failed, &cause));
-        let is_known = known.map(|finding| finding.states += 1).is_some() || is_full;
-        results.failed += u64::from(is_known);
-        is_known
-    }
-
-    /// Confirms and reduces a failure, and adds its finding.
-    async fn investigate(
-        &mut self,
-        mut failed: FailedState,
-        model: &DiskModel,
-        had_client: bool,
-    ) -> anyhow::Result<()> {
-        if self.is_known(&failed, model) {
-            return Ok(());
-        }
-        let (state, spec) = (failed.state.clone(), &self.shared.test.spec);
-        // The machine may have been slow, and a client may remember the state before this one.
-        if failed.symptom.is_timeout || had_client {
-            match self
-                .retry((&state, model), state.loss.clone(), spec.checks.liveness_bound)
-                .await?
-            {
-                Some(again) => failed = again,
-                None => {
-                    self.stale_clients += u32::from(had_client);
-                    return Ok(());
-                }
-            }
-        }
-        failed = self.reduce(failed, model).await?;
-        let loss = &failed.state.loss;
-        let on_ext4 = model.unsynced().restrict(Level::Ext4, loss);
-        let is_ext4 = model.state(&on_ext4).digest() == model.state(loss).digest()
-            || (self.retry((&state, model), on_ext4, self.patience()).await?)
-                .is_some_and(|other| other.symptom.kind == failed.symptom.kind);
-        let needs_reads = failed.symptom.finding.is_some()
-            && state.recording.kind == CrashKind::AfterKill
-            && self.check(&history(&state.steps(false), &failed.steps))?.is_none();
-        if !self.is_known(&failed, model) {
-            let mut results = lock(&self.shared.results);
-            results.failed += 1;
-            results
-                .findings
-                .push(CrashFinding::new(failed, model, is_ext4, needs_reads));
-        }
-        self.shared.stop.fetch_or(spec.config.fail_fast, Ordering::SeqCst);
-        Ok(())
-    }
-
-    /// Keeps ever smaller parts of the loss on the disk, as long as the state still fails in the same way.
-    async fn reduce(&mut self, mut failed: FailedState, model: &DiskModel) -> anyhow::Result<FailedState> {
-        let (began, mut size) = (Instant::now(), failed.state.loss.len());
-        let mut tried = Vec::new();
-        while size > 0 {
-            let indexes = Vec::from_iter(failed.state.loss.keys().copied());
-            for kept in indexes.chunks(size) {
-                let mut loss = failed.state.loss.clone();
-                loss.retain(|index, _| !kept.contains(index));
-                let loss = model.unsynced().restrict(self.shared.level, &loss);
-                if began.elapsed() > REDUCTION_TIME || loss.len() >= failed.state.loss.len() || tried.contains(&loss) {
-                    continue;
-                }
-                tried.push(loss.clone());
-                let smaller = self.retry((&failed.state, model), loss, self.patience()).await?;
-                failed = smaller
-                    .filter(|one| one.symptom.kind == failed.symptom.kind)
-                    .unwrap_or(failed);
-            }
-            size = if size == 1 {
-                0
-            } else {
-                size.min(failed.state.loss.len()).div_ceil(2)
-            };
-        }
-        Ok(failed)
     }
 }
 

@@ -252,12 +252,20 @@ class Flood(Hang):
         print("retrying " * 10_000, file=sys.stderr)
 
 
+class Babble(Store):
+    """Prints text in place of a response if it has found a record that is not intact."""
+
+    def add(self, element: int) -> None:
+        if BUG and 16 * len(self.elements) < len(contents("log")):
+            print("repairing the log", flush=True)
+        super().add(element)
+
+
 def main() -> None:
     os.chdir(sys.argv[1])
     kind = globals()[sys.argv[2].title().replace("-", "")]
-    if not (BUG and kind is RecoveryWithoutSync):
-        for path in [*os.listdir(), "."]:
-            sync(path)
+    for path in ["."] if BUG and kind is RecoveryWithoutSync else [*os.listdir(), "."]:
+        sync(path)
     store = kind()
     for line in sys.stdin:
         request = json.loads(line)

@@ -176,7 +176,7 @@ impl VolatileState {
                 of(LossPattern::Random(now.as_nanos() as u64))
             }
             Moment::BeforeOperation => of(LossPattern::Everything),
-            Moment::DuringWrite => self.unsynced.interrupted_write(),
+            Moment::DuringWrite => return Ok(self.unsynced.interrupted_write()),
             Moment::AfterOperation => of(LossPattern::Writes),
         };
         // Only the newest contents are in memory, so the writes before a lost truncation cannot survive.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribunal_clients::BuiltInClient;
 use tribunal_disk::model::FileTree;
 use tribunal_disk::{Control, Faults, RecordingSettings};
 use tribunal_history::NodeId;
@@ -13,7 +14,7 @@ use tribunal_world::recorder::NoRecorder;
 use super::crash_cause::crash_cause;
 use super::node::{Lifecycle, read_tail};
 use super::probes::Probe;
-use super::{ASSERTIONS_PREFIX, Cluster, ClusterConfig, ClusterTarget, startup};
+use super::{ASSERTIONS_PREFIX, Cluster, ClusterConfig, ClusterTarget, StartOptions, startup};
 use crate::error::WorldError;
 use crate::network::NetworkMode;
 use crate::system::{DiskMode, System};
@@ -30,16 +31,22 @@ impl SingleNode {
         !system.is_running() && system.details_for(1).is_ok_and(|details| details.hosts.is_none())
     }
 
-    /// Claims the node's addresses. It blocks, and must be called in a Tokio runtime.
+    /// Claims the node's addresses. `built_in` is the client that the system file names with `api`. This blocks, and must
+    /// be called in a Tokio runtime.
     ///
     /// # Errors
     /// Returns an error if no addresses are free.
-    pub fn open(mut config: ClusterConfig) -> Result<Self, WorldError> {
+    pub fn open(mut config: ClusterConfig, built_in: Option<Arc<BuiltInClient>>) -> Result<Self, WorldError> {
         (config.own_disks, config.bypass_links, config.no_evidence) = (true, true, true);
         if let System::Builtin(builtin) = &mut config.system {
             builtin.disk = DiskMode::Real;
         }
-        let (monitor, _) = Cluster::open(config, NetworkMode::Proxy, Arc::new(NoRecorder), None)?;
+        let (monitor, _) = Cluster::open(
+            config,
+            NetworkMode::Proxy,
+            Arc::new(NoRecorder),
+            StartOptions::default().client(built_in),
+        )?;
         Ok(Self(Cluster {
             layout: Arc::clone(&monitor.supervisor.layout),
             target: ClusterTarget::new(monitor),
@@ -61,7 +68,7 @@ impl SingleNode {
     }
 
     /// Does what precedes the test, and returns the files that it leaves: those of `init`, or, if the system file has a
-    /// `setup` or a special first start, those after a first run.
+    /// `setup`, a built-in client or a special first start, those after a first run.
     ///
     /// # Errors
     /// Returns an error if a command or that run fails.
@@ -72,7 +79,7 @@ impl SingleNode {
         let unwritable = || WorldError::file("write to", control.folder());
         layout.make_directories(NODE)?;
         control.keep_all_writes().map_err(unwritable())?;
-        if is_special || !layout.details.setup.is_empty() {
+        if is_special || layout.details.api.is_some() || !layout.details.setup.is_empty() {
             startup::start_nodes(monitor).await?;
             monitor.supervisor.terminate(NODE).await?;
         } else if let Some(file) = layout.file() {
@@ -151,6 +158,15 @@ impl SingleNode {
     /// Returns the path of the node's output since its last start.
     pub fn log(&self) -> PathBuf {
         self.0.layout.log(NODE)
+    }
+
+    /// Returns the number of bytes that the node and its client have printed since its last start.
+    pub fn printed_bytes(&self) -> u64 {
+        let logs = [self.log(), self.0.layout.client_log(NODE)];
+        logs.iter()
+            .filter_map(|log| log.metadata().ok())
+            .map(|log| log.len())
+            .sum()
     }
 
     /// Returns the time that the first start may take.

@@ -100,17 +100,19 @@ impl Unsynced {
         self.restrict(level, &wanted)
     }
 
-    /// Returns the loss on ext4 of a power failure that interrupts the newest change, which must be a write: the first
-    /// half of it reaches the disk, with what that depends on, and the data of other files does not.
+    /// Returns the loss of a power failure that interrupts the newest change, which must be a write: the first half of it
+    /// reaches the disk, with what that depends on, and the data of other files does not.
+    ///
+    /// Unlike `ext4`, this cuts an append within a page. A cluster run has too few kills to hit the end of a page.
     pub(crate) fn interrupted_write(&self) -> Loss {
-        let mut wanted = self.loss(Level::Ext4, &LossPattern::Writes);
+        let mut loss = self.loss(Level::Ext4, &LossPattern::Writes);
         if let Some(last) = self.changes.last() {
-            wanted.retain(|index, _| self.changes[*index].file != last.file);
+            loss.retain(|index, _| self.changes[*index].file != last.file);
             if let Effect::Write { range, .. } = &last.effect {
-                wanted.extend(middle(range, SECTOR).map(|at| (self.changes.len() - 1, Fate::Cut(at))));
+                loss.extend(middle(range, SECTOR).map(|at| (self.changes.len() - 1, Fate::Cut(at))));
             }
         }
-        self.restrict(Level::Ext4, &wanted)
+        loss
     }
 
     fn random_loss(&self, level: Level, rng: &mut ChaCha8Rng) -> Loss {

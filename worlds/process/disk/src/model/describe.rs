@@ -141,12 +141,8 @@ impl Unsynced {
     /// Returns names for what a loss discards that are the same for similar losses.
     pub fn cause(&self, loss: &Loss) -> BTreeSet<String> {
         let kinds = loss.iter().map(|(index, fate)| {
-            let (change, part) = (&self.changes[*index], if *fate == Fate::Lost { "" } else { "part of " });
-            format!(
-                "{part}{} {}",
-                change.verb(),
-                kind_of(&change.label.path.to_string_lossy())
-            )
+            let part = if *fate == Fate::Lost { "" } else { "part of " };
+            format!("{part}{}", self.changes[*index].kind())
         });
         kinds.collect()
     }

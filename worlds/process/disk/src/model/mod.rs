@@ -13,6 +13,7 @@
 //! | Name changes and truncations stay in order. Any sync keeps them, and so do 5 seconds. | no | yes | 2, 5 |
 //! | Data is written back after 30 seconds. | no | yes | 6 |
 //! | An append never shows garbage, or a length without its last sector. Whole new pages before that may be zeros. | no | yes | 2, 5, 7 |
+//! | An append is cut only at the end of a page. | no | yes | 2 |
 //!
 //! 1. fsync(2).
 //! 2. Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014, table 1 and section 3.
@@ -22,7 +23,8 @@
 //! 6. Linux, `Documentation/admin-guide/sysctl/vm.rst`, `dirty_expire_centisecs`.
 //! 7. Linux, `fs/xfs/xfs_aops.c`: the length grows when any write at the end completes.
 //!
-//! Where the two file systems differ, or a rule depends on their version, `ext4` errs on the side of fewer states.
+//! `ext4` allows a state if either file system does. For example, only ext4 flushes a file that is renamed over another,
+//! so that file may be empty. Where a rule depends on the kernel's version, `ext4` allows the fewer states.
 
 mod choices;
 mod describe;

@@ -82,7 +82,9 @@ fn allows(script: &str, level: Level, path: &str, runs: Option<&[(usize, u8)]>) 
 fn each_level_allows_the_documented_states() {
     let old = "create a; write a 0 1024 1; sync a; sync .";
     type Case<'a> = (&'a str, &'a str, Option<&'a [(usize, u8)]>, [bool; 2]);
-    let cases: [Case<'_>; 17] = [
+    let cases: [Case<'_>; 19] = [
+        ("write a 1024 1024 2", "a", Some(&[(1024, 1), (512, 2)]), [true, false]),
+        ("write a 1024 4096 2", "a", Some(&[(1024, 1), (3072, 2)]), [true, true]),
         ("create b; sync b", "b", None, [true, false]),
         ("create b; sync .", "b", None, [false, false]),
         ("create b; wait 6", "b", None, [true, false]),
@@ -148,6 +150,18 @@ fn a_loss_is_explained() {
             "The later write to log (offset 12288, 6 bytes) reached the disk. No sync of log separates them."
         ]
     );
+}
+
+#[test]
+fn a_loss_moves_back_to_positions_that_have_its_changes() {
+    let (start, middle) = ("create a; create b; write a 0 9 1", "write b 0 9 2");
+    let (last, loss) = (
+        after(&format!("{start}; {middle}; sync .; sync a")),
+        Loss::from([(0, Fate::Lost)]),
+    );
+    let at = |script: &str| last.unsynced().backdate(&loss, after(script).unsynced());
+    assert_eq!(at(&format!("{start}; {middle}")), Some(Loss::from([(3, Fate::Lost)])));
+    assert_eq!(at(start), None);
 }
 
 #[test]

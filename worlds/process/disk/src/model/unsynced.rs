@@ -253,6 +253,20 @@ impl Unsynced {
         changes.filter(move |(_, change)| level == Level::Posix || !change.is_committed)
     }
 
+    /// Returns the loss of the same changes at an earlier position, unless one of them was not made yet.
+    pub fn backdate(&self, loss: &Loss, earlier: &Self) -> Option<Loss> {
+        let identity = |change: &Change| match &change.effect {
+            Effect::Write { range, .. } => (change.label.operation, Some(range.clone()), change.is_dropped),
+            _ => (change.label.operation, None, false),
+        };
+        let moved = loss.iter().map(|(index, fate)| {
+            let wanted = identity(&self.changes[*index]);
+            let found = earlier.changes.iter().position(|change| identity(change) == wanted);
+            Some((found?, fate.clone()))
+        });
+        moved.collect()
+    }
+
     /// Returns the loss closest to `wanted` that this level allows: durable changes stay, and a change that depends on a
     /// lost one is lost too.
     pub fn restrict(&self, level: Level, wanted: &Loss) -> Loss {
@@ -307,8 +321,11 @@ fn restrict_append(
         _ => gaps.push(gap),
     };
     let fate = match fate {
-        Some(Fate::Garbage(at)) if at > appended.start => Some(Fate::Cut(at)),
-        Some(Fate::Garbage(_)) => Some(Fate::Lost),
+        // The kernel extends a file a page at a time.
+        Some(Fate::Cut(at) | Fate::Garbage(at)) => match at / PAGE * PAGE {
+            at if at > appended.start => Some(Fate::Cut(at)),
+            _ => Some(Fate::Lost),
+        },
         fate => fate,
     };
     let (parts, length) = change.surviving(fate.as_ref());
