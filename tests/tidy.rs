@@ -115,6 +115,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/holdings.rs",
     "runner/src/extensions/",
     "runner/src/quorum/",
+    "runner/src/search/",
     "runner/src/shrink/processes.rs",
     "runner/src/sweep/",
     "runner/src/threads.rs",

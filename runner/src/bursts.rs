@@ -33,6 +33,8 @@ pub(crate) struct LoadControl {
     recorder: Recorder,
     period_ms: Option<u64>,
     paused_until_ms: AtomicU64,
+    /// False if outages are checked, because a pause would count as one.
+    may_pause: bool,
 }
 
 impl LoadControl {
@@ -42,6 +44,7 @@ impl LoadControl {
             recorder: recorder.clone(),
             period_ms: has_bursts.then(|| ChaCha8Rng::seed_from_u64(spec.seed).random_range(PERIODS_MS)),
             paused_until_ms: AtomicU64::new(0),
+            may_pause: spec.config.max_outage.is_none(),
         }
     }
 
@@ -59,6 +62,6 @@ impl LoadControl {
     pub fn is_paused(&self) -> bool {
         let now = self.recorder.elapsed().as_millis() as u64;
         let is_between_bursts = |period: u64| (now % period) as f64 >= period as f64 * BURST_SHARE;
-        now < self.paused_until_ms.load(Ordering::Relaxed) || self.period_ms.is_some_and(is_between_bursts)
+        self.may_pause && now < self.paused_until_ms.load(Ordering::Relaxed) || self.period_ms.is_some_and(is_between_bursts)
     }
 }

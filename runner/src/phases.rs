@@ -327,7 +327,7 @@ impl<'a, W: World> Phases<'a, W> {
         let keys = NonZeroU32::new(self.spec.clients.keys).unwrap_or(NonZeroU32::MIN);
         let settings = RegisterSettings {
             keys,
-            mix: (self.spec.system.client_mix)(self.spec.seed, number),
+            mix: self.spec.mix(number),
             value_bytes: self.spec.clients.value_bytes,
             ..RegisterSettings::default()
         };

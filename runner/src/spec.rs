@@ -10,7 +10,7 @@ use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::GeneratorContext;
-use tribunal_workload::{ClientIndex, Generator, RegisterSettings};
+use tribunal_workload::{Mix, ClientIndex, Generator, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::backend::{DiskModel, SystemTraits};
@@ -234,13 +234,35 @@ impl RunSpec {
     pub fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.functions().cloned();
-        context.read_share = self.system.read_share;
+        context.key_rotation = self.system.key_rotation.clone();
+        context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;
         context.allows_stale_reads = self.checks.allows_stale_reads();
         if self.system.may_hold_old_data {
             context.key_prefix = format!("{}-{}/", self.record.started, self.seed);
         }
         self.clients.workload.generator(&context)
+    }
+
+    fn read_share(&self) -> Option<f64> {
+        self.config.read_share.or(self.system.read_share)
+    }
+
+    /// Returns the weights of the register operations of client `number`.
+    pub fn mix(&self, number: u32) -> Mix {
+        let usual = (self.system.client_mix)(self.seed, number);
+        if self.read_share().is_none() && self.config.delete_share.is_none() {
+            return usual;
+        }
+        let (reads, deletes) = (self.read_share().unwrap_or(0.5), self.config.delete_share.unwrap_or(0.0));
+        let weight = |share: f64| (share * 10_000.0).round() as u32;
+        let stores = (1.0 - reads) * (1.0 - deletes);
+        Mix {
+            reads: weight(reads),
+            writes: weight(stores * 0.6),
+            swaps: weight(stores * 0.4),
+            deletes: weight((1.0 - reads) * deletes),
+        }
     }
 }
 

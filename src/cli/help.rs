@@ -68,7 +68,7 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ("Test a storage engine", "crash-test --system engine/store.toml"),
             (
                 "Try only what ext4 and XFS do, for five minutes",
-                "crash-test --system engine/store.toml --filesystem ext4 --time-limit 5m",
+                "crash-test --system db.toml --filesystem ext4 --time-limit 5m",
             ),
         ],
     ),

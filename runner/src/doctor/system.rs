@@ -17,6 +17,7 @@ use tribunal_nemesis::Target as _;
 use tribunal_workload::{
     Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
 };
+use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
@@ -26,6 +27,7 @@ use crate::resolve::DEFAULT_LIVENESS_BOUND;
 use crate::run_dir::{RunDir, STAMP};
 use crate::start_notices::with_notices;
 use crate::threads::block_on_until;
+use crate::verdict::counted;
 
 /// Number of failures before its first request after which a client is given up.
 const TRIES: u32 = 3;
@@ -111,11 +113,15 @@ pub fn check_system(
             );
         }
         let network = NetworkMode::of(&config.system).unwrap_or_default();
-        let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), built_in.clone());
+        let options = StartOptions::default().client(built_in.clone());
+        let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), options);
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
-        on_step(Status::Ok, &format!("{nodes} nodes are ready after {took:.1} s"));
+        on_step(
+            Status::Ok,
+            &format!("started {} in {took:.1} s", counted(nodes.into(), "node")),
+        );
         let mut check = SystemCheck {
             world: ProcessWorld::new(ToolEnv::new(0), &cluster),
             cluster: &cluster,
@@ -315,7 +321,10 @@ impl SystemCheck<'_> {
         }
         for node in &nodes {
             let mut probe = self.probe(workload, *node);
-            let result = functions(&mut probe, workload, self.file, *node).await;
+            let result = match self.await_service(&mut probe, *node).await {
+                Ok(()) => functions(&mut probe, workload, self.file, *node).await,
+                failed => failed,
+            };
             if !self.report(result, &format!("{workload} through {node}")) {
                 // The next nodes would mostly show the same problem.
                 return;
@@ -339,6 +348,23 @@ impl SystemCheck<'_> {
             let result = self.restart(workload, &nodes).await;
             self.report(result, &format!("{workload} after all nodes were killed and restarted"));
         }
+    }
+
+    /// Waits until a node serves a read, since a node that is ready may still be electing a leader.
+    async fn await_service(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
+        let deadline = Instant::now() + recovery_time(&self.timeouts);
+        let (read, mut is_first) = (probe.messages.read(&format!("doctor-{node}")), true);
+        while let OpResult::Refused(why) | OpResult::Unknown(why) = probe.perform(&read).await {
+            let is_broken = !self.cluster.troubles().all().is_empty() || !self.cluster.unexpected_exits().is_empty();
+            if is_broken || Instant::now() > deadline {
+                bail!("{} failed: {why}", read.function);
+            }
+            if std::mem::take(&mut is_first) {
+                (self.on_step)(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
     }
 
     /// Writes while each node is paused. A write that is refused must never be visible.

@@ -21,6 +21,7 @@ use tribunal_world_process::{DiskMode, Snapshots};
 pub(crate) use self::nemesis::needs_volatile_disk;
 use crate::backend::{Capabilities, Defaults, Feature, SystemTraits};
 use crate::client::SystemClient;
+use crate::bursts::LoadShape;
 use crate::coverage::Aspect;
 use crate::extensions::Extensions;
 use crate::nemesis::tables::SequenceFile;
@@ -94,6 +95,10 @@ pub(crate) fn resolve(
         kept_operations: None,
         workload,
     };
+    ensure!(
+        config.delete_share.is_none() || clients.factory.protocol() == Protocol::Etcd && clients.workload.name() == "register",
+        "--delete-share needs the workload register and etcd's API"
+    );
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
     // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
     let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / profile.slowdown;
@@ -146,6 +151,10 @@ fn prepare_availability_check(spec: &mut RunSpec) -> anyhow::Result<()> {
     let Some(limit) = spec.config.max_outage else {
         return Ok(());
     };
+    ensure!(
+        spec.config.load != Some(LoadShape::Bursts),
+        "the pauses between bursts would count as outages; remove --load or --max-outage"
+    );
     let rate_min = (OPERATIONS_PER_OUTAGE_MIN / limit.as_secs_f64()).ceil();
     ensure!(
         spec.clients.rate >= rate_min,
@@ -195,6 +204,15 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
         (Feature::Lie, config.lie.is_some()),
         (Feature::FailFast, config.fail_fast),
     ];
+    let system = &capabilities.system;
+    ensure!(
+        config.etcd_flag.is_empty() || !system.has_configured_client && !system.has_virtual_time,
+        "--etcd-flag needs real nodes of etcd or the bundled store; a system file has its flags in `command`"
+    );
+    ensure!(
+        config.load.is_none() && config.read_share.is_none() && config.delete_share.is_none() || !system.has_virtual_time,
+        "in simulation, the seed chooses the load; remove --load, --read-share and --delete-share"
+    );
     if config.isolation.is_some() {
         let client = capabilities.system.built_in_client.as_ref();
         ensure!(

@@ -13,7 +13,7 @@ use tribunal_world_process::DiskMode;
 use super::space::{FaultChoice, SearchSpace};
 use super::table::Assumption;
 use crate::bursts::LoadShape;
-use crate::settings::values::PerNode;
+use crate::settings::values::{FaultTiming, PerNode};
 use crate::{Registry, RunConfig, Test};
 
 /// Something that a test has or lacks. The search reports which features it tried, and which ones a failure needs.
@@ -91,9 +91,12 @@ impl SearchSpace {
             faults.extend(self.maintenance.choose(rng).cloned());
         }
         if is_scheduled {
-            // Without an interval, a run fits its faults to the store's failover time.
             let interval = pick(rng, &[None, None, Some(700), Some(1_500), Some(3_000)]);
             config.nemesis_interval = config.nemesis_interval.or(interval.map(Duration::from_millis));
+            if self.adapts_timing && config.nemesis_interval.is_none() {
+                // Some faults then last until the store has failed over, however long that takes.
+                config.fault_timing = Some(FaultTiming::Adaptive);
+            }
             if config.exclude.is_empty() && self.knows_leader && rng.random_bool(0.1) {
                 // Followers then fall far behind one leader, which a failover would hide.
                 config.exclude = vec!["leader".to_owned()];
@@ -128,9 +131,10 @@ impl SearchSpace {
         config.concurrency = config.concurrency.or(per_node.map(PerNode::each));
         config.rate = config.rate.or(pick(rng, &[Some(40.0), None, None, Some(600.0)]));
         config.load = config.load.or(pick(rng, &[None, None, Some(LoadShape::Bursts)]));
+        config.read_share = config.read_share.or(pick(rng, &[None, None, Some(0.2), Some(0.8)]));
         if self.uses_etcd_api && config.workload.as_deref() == Some("register") {
             config.value_bytes = config.value_bytes.or(pick(rng, &[None, None, Some(512), Some(16_384)]));
-            config.deletes = config.deletes.or(pick(rng, &[None, None, Some(30)]));
+            config.delete_share = config.delete_share.or(pick(rng, &[None, None, Some(0.3)]));
         }
     }
 

@@ -5,6 +5,7 @@ use tribunal_history::campaign::Failure;
 use tribunal_history::{PropertyClass, Report, log};
 
 use crate::campaigns::failure;
+use crate::headline::EXIT_SEPARATOR;
 
 /// The last part of every ID. In a campaign, the requested faults stand there, and comparisons ignore them.
 const ANY_FAULTS: &str = "all";
@@ -33,17 +34,8 @@ pub(super) fn failures(report: &Report) -> Vec<Failure> {
 
 /// Returns the words of the first node's error that stay the same from run to run.
 fn crash_name(detail: &str) -> String {
-    let starts_with_node = |part: &str| {
-        let number = part.split(' ').next().and_then(|word| word.strip_prefix('n'));
-        number.is_some_and(|number| number.parse::<u16>().is_ok())
-    };
-    let mut parts = detail.split("; ");
-    let first = parts
-        .next()
-        .into_iter()
-        .chain(parts.take_while(|part| !starts_with_node(part)))
-        .join("; ");
-    let message = first.split_once(": ").map_or(first.as_str(), |(_, message)| message);
+    let first = detail.split(EXIT_SEPARATOR).next().unwrap_or(detail);
+    let message = first.split_once(": ").map_or(first, |(_, message)| message);
     let kind = log::kind(message);
     let plain = kind.split_whitespace().filter(|word| !word.contains(['/', '#']));
     let words = plain.flat_map(|word| word.split(|c: char| !c.is_ascii_alphabetic()));
@@ -60,12 +52,12 @@ mod tests {
 
     #[test]
     fn a_crash_is_named_by_its_message_without_nodes_numbers_and_paths() {
-        let exit = |node: u8, error: &str| format!("n{node} exited unexpectedly (exit code 1); its log says: {error}");
+        let exit = |node: u8, error: &str| format!("n{node} exited unexpectedly (exit code 1): {error}");
         let one = exit(1, "ValueError: bad record at 4096 in /runs/a/n1/log");
         let same = exit(3, "ValueError: bad record at 77 in /runs/b/n3/log");
         let other = exit(2, "KeyError: 'term'");
         assert_eq!(crash_name(&one), "valueerror-bad-record-at-in");
-        assert_eq!(crash_name(&format!("{same}; {other}")), crash_name(&one));
+        assert_eq!(crash_name(&format!("{same}{EXIT_SEPARATOR}{other}")), crash_name(&one));
         assert_eq!(crash_name(&other), "keyerror-term");
     }
 }

@@ -126,6 +126,7 @@ fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String,
     add("all faults", &|settings| {
         settings.config.nemesis = Some(fault_list(std::iter::empty::<&str>()));
         settings.config.trigger.clone_from(&base.trigger);
+        settings.config.fault_timing = base.fault_timing;
         (settings.config.overlap, settings.config.nemesis_interval) = (base.overlap, base.nemesis_interval);
     });
     if space.varies_disk {
@@ -141,7 +142,8 @@ fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String,
     let load = |settings: &mut TestSettings| {
         let config = &mut settings.config;
         (config.keys, config.concurrency, config.rate) = (base.keys, base.concurrency, base.rate);
-        (config.load, config.value_bytes, config.deletes) = (base.load, base.value_bytes, base.deletes);
+        (config.load, config.value_bytes) = (base.load, base.value_bytes);
+        (config.read_share, config.delete_share) = (base.read_share, base.delete_share);
     };
     add("load", &load);
     for option in &settings.options {

@@ -59,6 +59,8 @@ pub(super) struct SearchSpace {
     pub takes_catchup_entries: bool,
     pub uses_etcd_api: bool,
     pub knows_leader: bool,
+    /// True if a run without timing flags would make its faults wait for the store.
+    pub adapts_timing: bool,
     /// True if the system is built before each test.
     pub has_build: bool,
     /// Number of shards. Each has every so many seeds.
@@ -149,6 +151,7 @@ impl SearchSpace {
             shards,
             uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
             knows_leader: usual.system.leadership != Leadership::Unknown,
+            adapts_timing: usual.nemesis.adaptive_timing.is_some(),
             forbidden,
             table,
         };

@@ -73,13 +73,13 @@ impl SearchSummary {
             let reason = || Some(format!("{}: {}", property.title, property.detail));
             match property.verdict {
                 Outcome::Pass => _ = self.uncovered.insert(property.id.clone(), None),
-                Outcome::Fail => _ = self.uncovered.entry(property.id.clone()).or_insert_with(reason),
-                _ => {}
+                _ => _ = self.uncovered.entry(property.id.clone()).or_insert_with(reason),
             }
         }
+        run.properties
+            .retain(|property| property.class != PropertyClass::Coverage || property.verdict == Outcome::Pass);
         for property in &mut run.properties {
-            let lacks_coverage = property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
-            if lacks_coverage || property.verdict == Outcome::Unknown {
+            if property.verdict == Outcome::Unknown {
                 property.verdict = Outcome::Vacuous;
             }
         }

@@ -22,7 +22,7 @@ pub use self::RunConfig as Settings;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
 use self::values::{
-    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, isolation, nodes, per_node, positive_duration,
+    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, etcd_flag, share, isolation, nodes, per_node, positive_duration,
     rate, size,
 };
 use crate::bursts::LoadShape;
@@ -92,9 +92,13 @@ pub struct RunConfig {
     /// Shape of the load over time [default: steady]
     #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_enum, value_name = "SHAPE")]
     pub(crate) load: Option<LoadShape>,
-    /// Share of the `register` workload's writes that delete their key; needs etcd's API [default: 0]
-    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(0..=100), value_name = "PERCENT")]
-    pub(crate) deletes: Option<u32>,
+    /// Share of the operations that read, from 0 to 1, in workloads with separate reads [default: 0.5, or that of the
+    /// system file]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = share, value_name = "SHARE")]
+    pub(crate) read_share: Option<f64>,
+    /// Share of the `register` workload's writes that delete their key, from 0 to 1; needs etcd's API [default: 0]
+    #[arg(help_heading = CLIENTS, hide_short_help = true, long, value_parser = share, value_name = "SHARE")]
+    pub(crate) delete_share: Option<f64>,
     /// How long to run the workload under faults, such as `90` (seconds) or `5m` [default: 30s; 60s in simulation]
     #[arg(help_heading = FAULTS, visible_alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
@@ -175,6 +179,10 @@ pub struct RunConfig {
     /// [default: 5000; in simulation, chosen by the seed]
     #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) snapshot_catchup_entries: Option<u64>,
+    /// Pass a flag to each node of etcd or the bundled store, as in `--etcd-flag=--pre-vote=false`. Can be repeated
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, allow_hyphen_values = true, value_parser = etcd_flag, value_name = "FLAG")]
+    #[serde(serialize_with = "as_lines")]
+    pub(crate) etcd_flag: Vec<String>,
     /// Consistency model to check; see `tribunal list models` [default: that of the system file, or the strongest]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "MODEL")]
     pub(crate) consistency: Option<String>,

@@ -79,6 +79,11 @@ impl RunConfig {
             );
             flags.remove("nodes");
         }
+        // A flag of etcd may name a file to write.
+        if let Some(recorded) = flags.remove("etcd-flag") {
+            let named = shell_flags(&[("etcd-flag".to_owned(), recorded)].into());
+            ensure!(!self.etcd_flag.is_empty(), "{path} passes flags to the nodes; if you trust it, add{named}");
+        }
         let mut words = Vec::new();
         for (flag, value) in &flags {
             ensure!(
@@ -93,6 +98,7 @@ impl RunConfig {
         let restored = Self::parse_words(words);
         Ok(Self {
             url: self.url.clone(),
+            etcd_flag: self.etcd_flag.clone(),
             keep_data: self.keep_data,
             no_sensitivity: self.no_sensitivity,
             fail_fast: self.fail_fast,
@@ -155,7 +161,7 @@ mod tests {
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
-        deletes=5 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \
+        delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \
         nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
         snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \
         upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation";
@@ -164,8 +170,8 @@ mod tests {
     fn exactly_the_reviewed_flags_are_recorded_as_they_are_written() {
         let pairs = REVIEWED.split(' ').filter_map(|word| word.split_once('='));
         let flags: BTreeMap<String, String> = pairs.map(|(flag, value)| (flag.into(), value.into())).collect();
-        // It conflicts with other flags, and `repeating` takes it only from the command line.
-        let recorded = RECORDED.keys().filter(|flag| *flag != "url");
+        // `repeating` takes these only from the command line.
+        let recorded = RECORDED.keys().filter(|flag| !["url", "etcd-flag"].contains(&flag.as_str()));
         assert!(recorded.sorted().eq(flags.keys()), "{RECORDED:?}");
         let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}").replace("=true", "")));
         assert_eq!(config.expect("valid flags").flags(), flags);

@@ -155,6 +155,28 @@ pub fn rate(text: &str) -> Result<f64, String> {
     }
 }
 
+/// Parses a share of the operations.
+pub(super) fn share(text: &str) -> Result<f64, String> {
+    let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
+    share.ok_or_else(|| "expected a number from 0 to 1, such as 0.9".to_owned())
+}
+
+/// Parses a flag for etcd. Those that place a node or join it to the cluster would take it out of the run's control.
+pub(super) fn etcd_flag(text: &str) -> Result<String, String> {
+    let name = text.split('=').next().unwrap_or_default().strip_prefix("--");
+    let Some(name) = name.filter(|name| name.starts_with(|c: char| c.is_ascii_lowercase()) && !text.contains('\n'))
+    else {
+        return Err("expected --NAME or --NAME=VALUE".to_owned());
+    };
+    let is_reserved = ["name", "config-file", "log-outputs"].contains(&name)
+        || ["-dir", "-urls"].iter().any(|end| name.ends_with(end))
+        || ["initial-cluster", "discovery"].iter().any(|start| name.starts_with(start));
+    match is_reserved {
+        true => Err("Tribunal chooses the names, directories and addresses; to set them, write a system file".to_owned()),
+        false => Ok(text.to_owned()),
+    }
+}
+
 /// Parses the number of nodes in a cluster.
 pub fn nodes(text: &str) -> Result<u16, String> {
     match text.parse() {

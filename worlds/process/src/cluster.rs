@@ -41,6 +41,7 @@ mod probes;
 mod restarts;
 mod single;
 mod slow;
+mod start_options;
 mod startup;
 mod status;
 mod supervisor;
@@ -71,6 +72,7 @@ use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
 use self::probes::Probes;
 pub use self::single::SingleNode;
+pub use self::start_options::StartOptions;
 pub use self::status::NodeStatus;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
@@ -192,11 +194,10 @@ impl Cluster {
     ) -> Result<Self, WorldError> {
         let settings = config.system.details()?.api;
         let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
-        Self::start_with(config, mode, recorder, built_in).await
+        Self::start_with(config, mode, recorder, StartOptions::default().client(built_in)).await
     }
 
-    /// Like [`Cluster::start_on`], with the caller's settings for the built-in client that the system file names. On
-    /// nodes that are already running, the caller must tear that client down.
+    /// Like [`Cluster::start_on`], with further settings.
     ///
     /// # Errors
     /// Returns the errors of [`Cluster::start_on`].
@@ -204,7 +205,7 @@ impl Cluster {
         mut config: ClusterConfig,
         mode: NetworkMode,
         recorder: Arc<dyn ClusterRecorder>,
-        built_in: Option<Arc<BuiltInClient>>,
+        options: StartOptions,
     ) -> Result<Self, WorldError> {
         if config.own_disks {
             // One simulated disk is enough. The store's own keeps synced data on a disk below it.
@@ -220,7 +221,7 @@ impl Cluster {
         let harness = Harness::current();
         // Opening a network or a host blocks.
         let opened = harness.spawn_blocking("the cluster's start", move || {
-            Self::open(config, mode, recorder, built_in)
+            Self::open(config, mode, recorder, options)
         });
         let (monitor, after_build) = opened.await.unwrap_or(Err(WorldError::Closed))?;
         // From here on, dropping this kills what was started.
@@ -245,7 +246,7 @@ impl Cluster {
         config: ClusterConfig,
         mode: NetworkMode,
         recorder: Arc<dyn ClusterRecorder>,
-        built_in: Option<Arc<BuiltInClient>>,
+        options: StartOptions,
     ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
         let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
         let deployment = host::open(&config, mode, &nodes)?;
@@ -261,12 +262,12 @@ impl Cluster {
             config,
         });
         let network = ClusterNetwork::new(Arc::clone(&layout), deployment.wiring.links);
-        let launcher = Arc::new(Launcher::new(layout, deployment.hosts));
+        let launcher = Arc::new(Launcher::new(layout, deployment.hosts, options.etcd_flags));
         let clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
             dialer: network.dialer.clone(),
-            built_in,
+            built_in: options.built_in,
             errors: ProtocolErrors::default(),
             leader: KnownLeader::default(),
         };

@@ -10,6 +10,7 @@ use tribunal_nemesis::triggers::Triggers;
 use tribunal_workload::FaultyClient;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
+use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, WorldError};
 
 use crate::backend::ActiveRun;
@@ -45,7 +46,8 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
     let built_in = run.built_in.map(|active| Arc::clone(&active.client));
-    let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), built_in);
+    let options = StartOptions::default().client(built_in).etcd_flags(spec.config.etcd_flag.clone());
+    let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);
     let start = with_notices(start, |line| run.progress.notice(line));
     let cluster = match unless_stopped(run.stop, watched(run, None, start)).await {
         Some(Ok(cluster)) => cluster,

@@ -20,13 +20,14 @@ use crate::system::template::{Place, Values};
 pub(super) struct Launcher {
     pub(super) layout: Arc<Layout>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
+    etcd_flags: Vec<String>,
 }
 
 impl Launcher {
     /// Creates a launcher with one host for each node, in order.
-    pub(super) fn new(layout: Arc<Layout>, hosts: Vec<Box<dyn Host>>) -> Self {
+    pub(super) fn new(layout: Arc<Layout>, hosts: Vec<Box<dyn Host>>, etcd_flags: Vec<String>) -> Self {
         let hosts = layout.nodes.iter().copied().zip(hosts).collect();
-        Self { layout, hosts }
+        Self { layout, hosts, etcd_flags }
     }
 
     pub(super) fn host(&self, node: NodeId) -> &dyn Host {
@@ -94,6 +95,7 @@ impl Launcher {
         {
             arguments.drain(index..index + 2);
         }
+        arguments.extend(self.etcd_flags.iter().map(Into::into));
         arguments.insert(0, system.program().into());
         Job::new(arguments, layout.log(id)).data(layout.data(id))
     }

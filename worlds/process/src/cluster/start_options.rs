@@ -1,0 +1,27 @@
+//! The settings of a cluster that [`ClusterConfig`](super::ClusterConfig) has no field for.
+
+use std::sync::Arc;
+
+use tribunal_clients::BuiltInClient;
+
+/// Further settings for [`Cluster::start_with`](super::Cluster::start_with).
+#[derive(Clone, Default)]
+pub struct StartOptions {
+    pub(super) built_in: Option<Arc<BuiltInClient>>,
+    pub(super) etcd_flags: Vec<String>,
+}
+
+impl StartOptions {
+    /// Sets the built-in client that the system file names. On nodes that are already running, the caller must tear it
+    /// down.
+    #[must_use]
+    pub fn client(self, built_in: Option<Arc<BuiltInClient>>) -> Self {
+        Self { built_in, ..self }
+    }
+
+    /// Sets flags that each node of etcd or of the bundled store gets after Tribunal's own.
+    #[must_use]
+    pub fn etcd_flags(self, etcd_flags: Vec<String>) -> Self {
+        Self { etcd_flags, ..self }
+    }
+}
