@@ -126,7 +126,8 @@ impl InodeTable {
 
     /// Opens a file, or counts one more handle of an open one.
     pub(crate) fn open(&mut self, number: INodeNo) -> io::Result<()> {
-        let gone = || io::Error::from(io::ErrorKind::NotFound);
+        // Another process has replaced or deleted the file since the lookup. On this error, Linux looks the path up again.
+        let gone = || io::Error::from_raw_os_error(nix::libc::ESTALE);
         let node = self.by_number.get_mut(&number.0).ok_or_else(gone)?;
         if node.open.is_none() {
             let below = self.root.join(node.paths.last().ok_or_else(gone)?);
@@ -223,6 +224,15 @@ mod tests {
         assert_eq!(paths, ["b", "b/x", "b/y/z", "ab"].map(|path| Some(PathBuf::from(path))));
         assert_eq!(nodes.number(Path::new("b/x"), 2), numbers[1]);
         assert_ne!(nodes.number(Path::new("a"), 5), numbers[0]);
+    }
+
+    #[test]
+    fn opening_a_file_that_was_replaced_after_its_lookup_is_not_a_failure_of_the_machine() {
+        let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
+        let number = nodes.number(Path::new("a"), 7);
+        nodes.refer(number);
+        nodes.remove(Path::new("a"), true);
+        assert_eq!(nodes.open(number).unwrap_err().raw_os_error(), Some(nix::libc::ESTALE));
     }
 
     #[test]
