@@ -113,6 +113,9 @@ async fn run_test(
     let measured = measured.into_iter().map(|property| Arc::new(property) as _);
     test.spec.checks.history.extend(measured);
     let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;
+    if let Some(client) = &built_in {
+        client.discard_unused_statements(&report)?;
+    }
     Ok((report, dir.path().to_owned()))
 }
 

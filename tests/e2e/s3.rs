@@ -79,10 +79,12 @@ impl Bucket {
 
     #[track_caller]
     fn run(&self, parameters: &str, flags: &str, code: i32) -> Report {
+        // A run that must fail continues until it does, however slow the machine is.
+        let limit = if code == 1 { "2m --fail-fast" } else { "2s" };
         let run = self.spawn(
             &format!("{KEY}:{SECRET}@"),
             parameters,
-            &format!("--time-limit 2s {flags}"),
+            &format!("--time-limit {limit} {flags}"),
         );
         Report::from_json(&String::from_utf8_lossy(&self.finish(run, code).stdout)).expect("a report")
     }
@@ -112,7 +114,7 @@ fn assert_no_secret(path: &Path) {
 
 #[test]
 fn a_correct_bucket_passes_and_is_left_as_it_was() {
-    for (mode, workload) in [("versioned", "register"), ("correct", "listing")] {
+    for (mode, workload) in [("versioned", "register"), ("unlisted-versions", "listing")] {
         let Some(bucket) = Bucket::start(mode) else { return };
         bucket.run("", &format!("-w {workload}"), 0);
     }

@@ -200,6 +200,9 @@ impl S3 {
             match result {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
+                // Garage gives each write a version, but keeps only the last one and cannot list them.
+                Err(error)
+                    if matches!(error.status(), Some((501, _))) && self.has_versions.swap(false, Ordering::SeqCst) => {}
                 Err(error) if failures == CLEANUP_FAILURES_MAX || matches!(error.status(), Some((200..500, _))) => {
                     return Err(http.failed("delete objects", &error));
                 }

@@ -1,7 +1,8 @@
 """One S3 bucket in memory: `server.py MODE`. It prints its port, and `GET /state` returns what it holds.
 
 Modes: `correct`; `versioned`; `ignores-conditions`; `stale-listing`, which lists the state before the last change;
-`cuts`, which stores each PUT of a workload and then closes the connection; and `read-only`.
+`cuts`, which stores each PUT of a workload and then closes the connection; `read-only`; and
+`unlisted-versions`, which names a version for each write, but keeps none.
 """
 
 import hashlib
@@ -81,6 +82,8 @@ class Handler(BaseHTTPRequestHandler):
             return 200, json.dumps(objects)
         if sender != os.environ["ACCESS_KEY"]:
             return 403, f"<Error><Code>InvalidAccessKeyId</Code><Message>No such key: {sender}</Message></Error>"
+        if mode == "unlisted-versions" and "versions" in query:
+            return 501, "<Error><Code>NotImplemented</Code></Error>"
         if not key:
             return 200, on_bucket(query, body)
         content = current(key)
@@ -109,6 +112,8 @@ class Handler(BaseHTTPRequestHandler):
                 return
         self.send_response_only(status)
         self.send_header("etag", tag)
+        if mode == "unlisted-versions":
+            self.send_header("x-amz-version-id", "1")
         self.send_header("content-length", str(len(text)))
         self.end_headers()
         self.wfile.write(text.encode())
