@@ -154,11 +154,12 @@ fn the_assertions_of_every_process_of_another_user_are_collected() {
 
 #[test]
 fn a_fault_on_the_leader_is_held_until_the_failover() {
-    let Some(store) = Store::new("elects", 2, &format!("{IDS}leader = 'cat leader'")) else {
+    let keys = format!("{IDS}client.route = 'leader'\nleader = 'cat leader'");
+    let Some(store) = Store::new("elects", 2, &keys) else {
         return;
     };
     // The schedule has one pause of at most three seconds.
-    let report = store.run(0, "--nemesis pause --time-limit 6s --fault-timing adaptive");
+    let report = store.run(0, "--nemesis pause --time-limit 6s --fault-timing adaptive --seed 1");
     assert_eq!(verdict(&report, "leader-change"), Some(Outcome::Pass));
 }
 

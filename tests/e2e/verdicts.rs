@@ -44,6 +44,13 @@ impl Store {
         Some(Self(directory))
     }
 
+    /// Makes the client run these lines for each request.
+    fn add_to_client(&self, lines: &str) {
+        let init = "    if body[\"type\"] == \"init\":\n";
+        let client = include_str!("toy/client.py").replacen(init, &format!("{lines}{init}"), 1);
+        fs::write(self.0.path().join("client.py"), format!("import os\n{client}")).expect("written");
+    }
+
     fn tribunal(&self, arguments: &str) -> (i32, String) {
         output(Command::new(program()).args(arguments.split(' ')), self.0.path())
     }
@@ -146,7 +153,7 @@ fn doctor_does_not_pass_if_its_cluster_cannot_start() {
         let directory = tempfile::tempdir().expect("a directory");
         let (code, text) = output(unshare("-n").args([program(), "doctor"]), directory.path());
         assert!(
-            code == 4 && text.contains("could not be started") && !text.contains("PASS"),
+            code == 4 && text.contains("loopback interface") && !text.contains("PASS"),
             "{text}"
         );
     }
@@ -162,14 +169,24 @@ fn doctor_waits_for_a_restart_as_long_as_the_system_file_allows() {
 }
 
 #[test]
+fn doctor_waits_for_a_node_that_is_ready_but_does_not_serve_yet() {
+    let Some(store) = Store::new("correct", 1, "", "") else {
+        return;
+    };
+    let election = "    if body[\"type\"] == \"read\" and not os.path.exists(\"elected\"):\n        \
+                    os.mkdir(\"elected\")\n        return {\"type\": \"error\", \"code\": 11, \"text\": \"no leader\"}\n";
+    store.add_to_client(election);
+    let (code, text) = store.tribunal("doctor store.toml --op-timeout 2s");
+    assert!(code == 0 && text.contains("waiting for n1 to serve"), "{text}");
+}
+
+#[test]
 fn a_failing_setup_shows_its_error_while_it_is_retried() {
     let Some(store) = Store::new("correct", 1, "setup = '@client'\ntimeouts.start = '2m'", "") else {
         return;
     };
     let denial = "    if body[\"type\"] == \"setup\":\n        return {\"type\": \"error\", \"code\": 14, \"text\": \"denied\"}\n";
-    let init = "    if body[\"type\"] == \"init\":\n";
-    let client = include_str!("toy/client.py").replacen(init, &format!("{denial}{init}"), 1);
-    fs::write(store.0.path().join("client.py"), client).expect("written");
+    store.add_to_client(denial);
     let mut doctor = Command::new(program());
     doctor.args(["doctor", "store.toml"]).current_dir(store.0.path());
     let mut doctor = doctor.stdout(Stdio::piped()).spawn().expect("it starts");

@@ -490,7 +490,7 @@ fn progress_is_one_write_and_one_read() {
     assert_eq!(property.verdict, Outcome::Pass);
     assert_eq!(
         property.detail,
-        "every node completed a write and a linearizable read within 0.02 s (n2 was the slowest)"
+        "every node completed a write and a read within 0.02 s (n2 was the slowest)"
     );
 }
 
@@ -519,7 +519,7 @@ fn a_node_that_never_answers_violates_progress_and_is_named() {
     assert_eq!(property.verdict, Outcome::Fail);
     assert_eq!(
         property.detail,
-        "n2 did not complete a write or a linearizable read within 5 s"
+        "n2 did not complete a write or a read within 5 s"
     );
 
     let stalled = NodeProgress {

@@ -4,10 +4,11 @@
 //! happened.
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
@@ -71,6 +72,11 @@ pub struct HostDiagnosis {
 /// # Errors
 /// Returns an error if the test cannot be run, or the cluster does not start or serve.
 pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Result<Option<HostDiagnosis>> {
+    // The runs below may use the private network, but other runs use loopback addresses by default.
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+    listener
+        .and_then(|listener| TcpStream::connect(listener.local_addr()?))
+        .context("a cluster cannot start without the loopback interface; try `ip link set lo up`")?;
     let binary = helper::path();
     // The other version is the same program again, in a process of its own.
     let other = format!("--upgrade-to={}", binary.display());

@@ -65,6 +65,8 @@ def take(kind):
 
 def handle(body):
     kind = body["type"]
+    if mode == "elects" and (shared / "leader").read_text() != name:
+        return {"type": "error", "code": 11, "text": "not the leader"}
     if kind == "generate":
         return {"id": f"{name}-{os.getpid()}-{next(requests)}"}
     if kind in ("dequeue", "receive"):
