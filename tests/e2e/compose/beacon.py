@@ -61,4 +61,4 @@ threading.Thread(target=receive, args=[udp], daemon=True).start()
 threading.Thread(target=send, args=[udp6], daemon=True).start()
 sys.argv[1:] = ["register", "none", f"n{NODES.index(name) + 1}", f"0.0.0.0:{sys.argv[2]}", "0.0.0.0:7000", "a:7000", "/"]
 with open("/app/server.py") as server:
-    exec(server.read(), {})
+    exec(server.read(), {})  # noqa: S102 (the image has no runpy)

@@ -121,7 +121,7 @@ services:
 networks:
   shop: {external: true}
 END
-  echo 'services: {db: {command: "python3 -S /app/server.py register none n2 0.0.0.0:7000 0.0.0.0:7001 primary:7001 /"}}' >project/compose.override.yaml
+  echo 'services: {db: {command: "python3 -S /app/server.py register none n2 0.0.0.0:7000 0.0.0.0:7001 project-primary-1:7001 /"}}' >project/compose.override.yaml
   sed 's/^services.*/services = ["primary", "db"]/' store.toml >project/store.toml
   printf '[[steps]]\nfault = "restart"\ntarget = "n3"\nfor = "1s"\n' >restart.toml
   local run=("$tribunal" run --system project/store.toml --min-ok 1 --no-sensitivity)

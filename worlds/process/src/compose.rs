@@ -27,7 +27,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use serde_json::Value;
 use tribunal_history::{FaultKind, NodeId};
 
 use self::assertions::ContainerAssertions;
@@ -112,8 +111,7 @@ impl Project {
             .iter()
             .map(|profile| format!("--profile={profile}").into());
         let options: Vec<OsString> = files.chain(profiles).collect();
-        let config = engine.compose(&name, &options, &["config", "--format", "json"], engine::TIMEOUT)?;
-        let mut config: Value = serde_json::from_str(&config)?;
+        let mut config = engine.project_config(&options)?;
         let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
         let mut isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
         let assertions = ContainerAssertions::attach(&mut isolated.config, &settings.services, run_dir);
@@ -174,13 +172,13 @@ impl Project {
         // Secrets can come from the `.env` in the project's directory.
         let directory = self.settings.file.parent().unwrap_or(Path::new("/"));
         let options = [
+            format!("--project-name={}", self.name).into(),
             "--file".into(),
             file.path().into(),
             "--project-directory".into(),
             directory.into(),
         ];
-        self.engine
-            .compose(&self.name, &options, &["up", "--detach", "--build"], within)?;
+        self.engine.compose(&options, &["up", "--detach", "--build"], within)?;
 
         let listed = self.list(&self.engine)?;
         self.attach_services(&listed, dialer)?;

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::error::{ComposeError, EngineError};
 use crate::helper;
@@ -132,10 +133,9 @@ impl Engine {
         self.output(&title, self.command(arguments), TIMEOUT)
     }
 
-    /// Runs a command of Compose, and returns its trimmed output. `options` select the files.
+    /// Runs a command of Compose, and returns its trimmed output. `options` select the files and the project.
     pub(super) fn compose(
         &self,
-        project: &str,
         options: &[OsString],
         arguments: &[&str],
         within: Duration,
@@ -145,10 +145,17 @@ impl Engine {
             None => self.find_compose().map(|found| self.compose.get_or_init(|| found))?,
         };
         let mut command = helper::command(&self.helper, None);
-        command.args(words).args(["--project-name", project]);
-        command.args(options).args(arguments);
+        command.args(words).args(options).args(arguments);
         command.envs(host.iter().map(|host| ("DOCKER_HOST", host)));
         self.output(&format!("{} {}", words.join(" "), arguments[0]), command, within)
+    }
+
+    /// Returns the output of `compose config`, in which the project has the name that the user's own copy would have.
+    pub(super) fn project_config(&self, options: &[OsString]) -> Result<Value, ComposeError> {
+        let config = |options: &[OsString]| self.compose(options, &["config", "--format", "json"], TIMEOUT);
+        // Compose cannot derive a name from every directory.
+        let named = [options, &["--project-name=tribunal".into()]].concat();
+        Ok(serde_json::from_str(&config(options).or_else(|_| config(&named))?)?)
     }
 
     fn find_compose(&self) -> Result<(Vec<&'static str>, Option<String>), EngineError> {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::engine::{self, Engine, EngineKind};
+use super::engine::{Engine, EngineKind};
 use super::error::ComposeError;
 use crate::system::file::declared::{ComposeFileError, project_files, project_services};
 
@@ -70,7 +70,5 @@ impl ResolvedProject {
 fn config(path: &Path, helper: &Path) -> Result<Value, ComposeError> {
     let files = project_files(path).into_iter();
     let options: Vec<OsString> = files.flat_map(|file| ["--file".into(), file.into()]).collect();
-    let engine = Engine::new(EngineKind::Docker, helper);
-    let config = engine.compose("tribunal", &options, &["config", "--format", "json"], engine::TIMEOUT)?;
-    Ok(serde_json::from_str(&config)?)
+    Engine::new(EngineKind::Docker, helper).project_config(&options)
 }

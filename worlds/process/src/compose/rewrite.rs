@@ -91,7 +91,8 @@ pub(super) fn rewrite(
     owner: &str,
     spare: Subnet,
 ) -> Result<IsolatedProject, ComposeError> {
-    split_replicas(&mut config, nodes);
+    let project = config["name"].as_str().map(str::to_owned);
+    let replica_names = split_replicas(&mut config, nodes);
     let network = network_of(&config, nodes)?;
     let pools = config["networks"][&network]["ipam"]["config"].as_array();
     let given = pools
@@ -161,7 +162,12 @@ pub(super) fn rewrite(
             }
         }
         let replicas = replica_count(&service.clone().into());
-        let mut aliases = Vec::from_iter(service.remove("container_name"));
+        // Scripts address a container by the name that it has in the user's own project.
+        let number = if replica_names.contains(&name) { "" } else { "-1" };
+        let usual_name = project
+            .as_ref()
+            .map(|project| format!("{project}-{name}{number}").into());
+        let mut aliases = Vec::from_iter(service.remove("container_name").or(usual_name));
         let node = (1..).zip(nodes).find(|(_, node)| **node == name);
         let node = node.map(|(number, _)| NodeId(number));
         if let Some(node) = node {
@@ -240,10 +246,11 @@ fn replica_count(service: &Value) -> u64 {
 }
 
 /// Replaces each service that has replicas by one service per replica, because a fixed address belongs to a
-/// service. The replicas keep the service's name as a shared alias.
-fn split_replicas(config: &mut Value, nodes: &[String]) {
+/// service. The replicas keep the service's name as a shared alias. Returns the new services.
+fn split_replicas(config: &mut Value, nodes: &[String]) -> Vec<String> {
+    let mut added = Vec::new();
     let Some(services) = config.get_mut("services").and_then(Value::as_object_mut) else {
-        return;
+        return added;
     };
     for name in services.keys().cloned().collect::<Vec<_>>() {
         let numbers = 1..=replica_count(&services[&name]).min(REPLICAS_MAX);
@@ -281,7 +288,9 @@ fn split_replicas(config: &mut Value, nodes: &[String]) {
                 dependencies.extend(replicas.iter().map(|replica| (replica.clone(), condition.clone())));
             }
         }
+        added.extend(replicas);
     }
+    added
 }
 
 /// Returns the network of the nodes, if they have exactly one: traffic on another would bypass the switch.
@@ -341,7 +350,7 @@ mod tests {
             ..
         } = rewritten(config()).expect("valid");
         let text = config.to_string();
-        for gone in ["project", "shop", "precious", "container_name", "ports", "always"] {
+        for gone in ["\"project\"", "shop", "precious", "container_name", "ports", "always"] {
             assert!(!text.contains(gone), "{gone}: {text}");
         }
         assert_eq!(text.matches(LABEL).count(), 5);
@@ -355,7 +364,16 @@ mod tests {
             .collect();
         assert_eq!(
             names,
-            ["a=253", "first=253", "n2=253", "b=252", "n1=252", "monitor=251"]
+            [
+                "a=253",
+                "first=253",
+                "n2=253",
+                "b=252",
+                "n1=252",
+                "project-b-1=252",
+                "monitor=251",
+                "project-monitor-1=251"
+            ]
         );
         assert_eq!(Vec::from_iter(native_images), ["db"]);
     }
@@ -380,7 +398,10 @@ mod tests {
         let rewritten = rewrite(config, &["b-1".to_owned(), "b-2".to_owned()], "me", spare).expect("valid");
         let (services, text) = (&rewritten.config["services"], rewritten.config.to_string());
         assert!(!text.contains("external") && !text.contains("replicas"), "{text}");
-        assert_eq!(services["b-2"]["networks"]["default"]["aliases"], json!(["b", "n2"]));
+        assert_eq!(
+            services["b-2"]["networks"]["default"]["aliases"],
+            json!(["b", "n2", "project-b-2"])
+        );
         let dependencies = services["a"]["depends_on"].as_object().expect("a map");
         assert_eq!(Vec::from_iter(dependencies.keys()), ["b-1", "b-2"]);
         assert_eq!(rewritten.addresses.sites.len(), 3);
