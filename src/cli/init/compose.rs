@@ -1,6 +1,7 @@
 //! `tribunal init --from-compose`: writes a system file for the services of a Compose file.
 
 mod client;
+mod login;
 mod plan;
 mod products;
 mod service;

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use toml::{Table, Value};
 use tribunal_world_process::system::shipped::Shipped;
 
+use super::login::{self, Login};
 use super::plan::Group;
 use super::service::Service;
 
@@ -32,19 +33,6 @@ const SETUP_MARKERS: [&str; 7] = [
     "mongodb_replica_set_mode",
 ];
 
-/// Settings with which the nodes demand credentials or TLS.
-const ACCESS_SETTINGS: [&str; 9] = [
-    "--auth",
-    "--keyFile",
-    "--pass",
-    "--tls-port",
-    "--cert-file",
-    "authorization",
-    "ETCD_CERT_FILE",
-    "ETCD_ROOT_PASSWORD",
-    "MONGO_INITDB_ROOT_PASSWORD",
-];
-
 /// The part of a system file that describes the client.
 #[derive(Debug)]
 pub(super) struct Client {
@@ -64,8 +52,10 @@ impl Client {
             "redis" if setting("cluster-enabled") == Some("yes") || has_image("-cluster") => "redis-cluster",
             name => name,
         };
-        let mut client = match requested.or(Shipped::named(name).copied()) {
-            Some(shipped) => Self::adapt(shipped, nodes, all)?,
+        let shipped = requested.or(Shipped::named(name).copied());
+        let login = shipped.and_then(|shipped| Login::find(family(shipped), nodes));
+        let mut client = match shipped {
+            Some(shipped) => Self::adapt(shipped, nodes, all, login.as_ref())?,
             None if name == "etcd" => Self {
                 text: ETCD.to_owned(),
                 files: Vec::new(),
@@ -78,12 +68,7 @@ impl Client {
             },
         };
         let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
-        if let Some(word) = ACCESS_SETTINGS.into_iter().find(is_used) {
-            client.notes.push(format!(
-                "warning: the nodes set `{word}`, but the client has no credentials and no TLS; add them to the client, or \
-                 remove the setting in an override file"
-            ));
-        }
+        client.notes.extend(login::warning(nodes, login.as_ref()));
         let has_jetstream = [
             "-js",
             "--js",
@@ -102,7 +87,7 @@ impl Client {
     }
 
     /// Takes the file of a shipped system, without the keys that start its nodes or that assume their ports.
-    fn adapt(shipped: Shipped, nodes: &Group<'_>, all: &[Service]) -> anyhow::Result<Self> {
+    fn adapt(shipped: Shipped, nodes: &Group<'_>, all: &[Service], login: Option<&Login<'_>>) -> anyhow::Result<Self> {
         let mut table: Table = shipped.text().parse()?;
         table.retain(|key, _| !["node", "role", "network", "path", "build"].contains(&key));
         if let Some(requires) = table.get_mut("requires").and_then(Value::as_table_mut) {
@@ -120,41 +105,48 @@ impl Client {
         };
         let setup_service = all.iter().find(performs_setup);
         notes.extend(setup_service.map(|service| format!("setup: the service {} forms the cluster", service.name)));
-        let family = shipped.name.split('-').next().unwrap_or_default();
-        let (command, setup) = match family {
-            "redis" => {
-                let mut passwords = nodes.services.iter().flat_map(|service| {
-                    ["requirepass", "REDIS_PASSWORD"]
-                        .into_iter()
-                        .flat_map(|key| service.settings(key))
-                });
-                let password = passwords.find(|password| !password.starts_with(['$', '-']));
-                if let (Some(password), Some(options)) =
-                    (password, table.get_mut("options").and_then(Value::as_table_mut))
-                {
-                    options.insert("password".to_owned(), password.into());
-                    notes.push("warning: the system file has a copy of the nodes' password".to_owned());
-                }
-                let (command, setup) = redis_commands(
-                    shipped.name == "redis-cluster",
-                    nodes,
-                    setup_service,
-                    password.is_some(),
-                );
-                (Some(command), setup)
+        let own_setup = table.get("setup").and_then(Value::as_str).map(str::to_owned);
+        let command = |text: String| Some(("command", text));
+        let (key, setup) = match (family(shipped), login) {
+            ("redis", _) => {
+                let is_cluster = shipped.name == "redis-cluster";
+                let (text, setup) = redis_commands(is_cluster, nodes, setup_service, login.is_some());
+                (command(text), setup)
             }
-            "mongodb" => (
-                Some("python3 client.py {client} {option.w} {all|{client}}...".to_owned()),
-                setup_service.is_none().then(|| "@client".to_owned()),
-            ),
-            _ => (None, table.get("setup").and_then(Value::as_str).map(str::to_owned)),
+            ("mongodb", _) => {
+                let node = login.map_or("{client}".to_owned(), |login| login.url("mongodb"));
+                let text = format!("python3 client.py {node} {{option.w}} {{all|{{client}}}}...");
+                (command(text), own_setup.filter(|_| setup_service.is_none()))
+            }
+            ("nats", Some(_)) => {
+                let text = "python3 client.py {client} {option.reads} '{option.user}' '{option.password}'";
+                (command(text.to_owned()), own_setup)
+            }
+            ("postgres" | "patroni", Some(login)) => {
+                let url = login.url("postgres") + "/postgres?sslmode=prefer";
+                (Some(("url", url)), own_setup)
+            }
+            ("mariadb", Some(login)) => (Some(("url", login.url("mysql"))), own_setup),
+            _ => (None, own_setup),
         };
+        if let (Some(login), Some(options)) = (login, table.get_mut("options").and_then(Value::as_table_mut)) {
+            options.insert("user".to_owned(), login.user.into());
+            options.insert("password".to_owned(), login.password.into());
+        }
+        // The shipped system is one server. Standbys accept no writes, and their reads are stale by design.
+        let has_standbys = shipped.name == "postgres" && nodes.size() > 1;
+        if has_standbys {
+            table.insert("leader".to_owned(), "@client".into());
+        }
         table.remove("setup");
         table.extend(setup.map(|setup| ("setup".to_owned(), setup.into())));
         let client = table.get_mut("client").and_then(Value::as_table_mut);
+        let keys = key
+            .into_iter()
+            .chain(has_standbys.then(|| ("route", "leader".to_owned())));
         client
             .context("the shipped system has no client")?
-            .extend(command.map(|command| ("command".to_owned(), command.into())));
+            .extend(keys.map(|(key, value)| (key.to_owned(), value.into())));
         if setup_service.is_some() {
             // Such services often sleep before they begin.
             let timeouts = table.entry("timeouts").or_insert(Table::new().into()).as_table_mut();
@@ -166,10 +158,19 @@ impl Client {
         remove_unused_options(&mut table);
         Ok(Self {
             text: table.to_string(),
-            files: shipped.files().map(|(file, text)| (file, text.to_owned())).collect(),
+            files: shipped
+                .files()
+                .filter(|(file, _)| file.ends_with(".py"))
+                .map(|(file, text)| (file, text.to_owned()))
+                .collect(),
             notes,
         })
     }
+}
+
+/// Returns `redis` for `redis-cluster`.
+fn family(shipped: Shipped) -> &'static str {
+    shipped.name.split('-').next().unwrap_or_default()
 }
 
 /// Returns the client's command and the setup for Redis.

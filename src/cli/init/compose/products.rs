@@ -160,7 +160,9 @@ impl Product {
         let program = service.program().unwrap_or_default();
         let by_program = PRODUCTS.iter().find(|product| product.programs.contains(&program));
         let by_image = |name: &String| PRODUCTS.iter().find(|product| product.images.contains(&name.as_str()));
-        let product = by_program.or_else(|| service.image_names.iter().find_map(by_image))?;
+        let product = by_program
+            .or_else(|| service.image_names.iter().find_map(by_image))
+            .or_else(|| PRODUCTS.iter().find(|product| service.runs(product.programs)))?;
         let is_sentinel = service.mentions(&["--sentinel"])
             || service
                 .command

@@ -114,6 +114,25 @@ impl Service {
         first.rsplit('/').next()
     }
 
+    /// Returns true if its command, its Dockerfile or one of its scripts runs one of these programs with a flag or a
+    /// configuration file. Elsewhere in a line, such a word is more likely a host name.
+    pub(super) fn runs(&self, programs: &[&str]) -> bool {
+        self.text.lines().any(|line| {
+            let words = line
+                .split([' ', '\t', '"', '\'', '[', ']', ','])
+                .filter(|word| !word.is_empty());
+            ["exec"]
+                .into_iter()
+                .chain(words)
+                .tuple_windows()
+                .any(|(before, word, after)| {
+                    (["exec", "-c", "&&"].contains(&before) || before.ends_with(';'))
+                        && word.rsplit('/').next().is_some_and(|name| programs.contains(&name))
+                        && (after.starts_with(['-', '\\']) || after.ends_with(".conf"))
+                })
+        })
+    }
+
     /// Returns true if its command, scripts or variables have one of these words.
     pub(super) fn mentions(&self, words: &[&str]) -> bool {
         let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
@@ -122,7 +141,7 @@ impl Service {
 
     /// Returns the values of a flag, variable or configuration key, whatever its case, dashes and underscores. Blocks
     /// in braces that have a name, such as `cluster { port: 6222 }`, configure something else, and are skipped.
-    pub(super) fn settings(&self, key: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn settings<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let letters = |word: &str| word.replace(['-', '_'], "").to_ascii_lowercase();
         let (key, mut depth) = (letters(key), 0_usize);
         let lines = self.text.lines().filter(move |line| {

@@ -89,6 +89,13 @@ fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
         ),
         (
             "
+  a: {image: alpine, command: sh -c 'sleep 1; /opt/etcd --name a', scale: 3}
+  app: {image: alpine, command: app --store etcd --verbose}",
+            "etcd a:2379",
+            "api = \"etcd\"",
+        ),
+        (
+            "
   db1: {image: exposing}
   db2: {image: exposing}
   db-init: {image: exposing, command: join}",
@@ -127,6 +134,34 @@ fn a_setup_is_added_only_if_the_project_has_none() {
             "{text}"
         );
         assert_eq!(alone, with_helper);
+    }
+}
+
+#[test]
+fn the_client_gets_the_credentials_of_the_nodes() {
+    for (settings, expected) in [
+        (
+            "image: nats, command: -js --user app --pass p@ss",
+            "password = \"p@ss\"",
+        ),
+        ("image: nats, command: -js --auth token", "has no credentials"),
+        (
+            "image: mongo, environment: [MONGO_INITDB_ROOT_PASSWORD=p@ss]",
+            "mongodb://root:p%40ss@{client}",
+        ),
+        (
+            "image: postgres, environment: {POSTGRES_USER: app, POSTGRES_PASSWORD: '{x}'}",
+            "postgres://app:%7Bx%7D@{client}/",
+        ),
+        ("image: postgres", "route = \"leader\""),
+        (
+            "image: mariadb, environment: [MYSQL_ROOT_PASSWORD=x]",
+            "mysql://root:x@{client}",
+        ),
+        ("image: redis, command: --requirepass x --tls-port 1", "has no TLS"),
+    ] {
+        let (_, text) = init(&format!("\n  db: {{scale: 3, {settings}}}"), &[], &Choices::default()).expect(settings);
+        assert!(text.contains(expected), "{text}");
     }
 }
 

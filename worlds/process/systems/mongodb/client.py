@@ -1,4 +1,4 @@
-"""A client of one member of a MongoDB replica set: `client.py HOST WRITE_CONCERN MEMBER...`.
+"""A client of one member of a MongoDB replica set: `client.py HOST_OR_URL WRITE_CONCERN MEMBER...`.
 
 Each register, and the set, is one document, because the read concern "linearizable" covers only single documents.
 """
@@ -61,7 +61,7 @@ def compare_and_set(key: object, expected: object, value: object) -> None:
 def set_up() -> None:
     """Initiates the replica set, and then succeeds on its primary."""
     try:
-        if host == members[0] and "setName" not in client.admin.command("hello"):
+        if host.rpartition("@")[2] == members[0] and "setName" not in client.admin.command("hello"):
             hosts = [{"_id": number, "host": member} for number, member in enumerate(members)]
             settings = {"electionTimeoutMillis": 2000, "heartbeatIntervalMillis": 500}
             replication = client.admin.command("getCmdLineOpts")["parsed"]["replication"]

@@ -1,11 +1,11 @@
-"""A client of registers in a JetStream stream: `client.py HOST:PORT confirmed|leader`."""
+"""A client of registers in a JetStream stream: `client.py HOST:PORT confirmed|leader [USER PASSWORD]`."""
 
 import asyncio
 import sys
 from typing import Any
 
 import nats
-from nats.js.errors import APIError, NoStreamResponseError
+from nats.js.errors import APIError, NoStreamResponseError, ServiceUnavailableError
 from protocol import CONFLICT, INDETERMINATE, NO_SUCH_KEY, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
 
 STREAM = "T"
@@ -19,8 +19,9 @@ async def ignore(_: Exception) -> None:
 
 
 class Client:
-    def __init__(self, address: str, reads: str) -> None:
+    def __init__(self, address: str, reads: str, user: str | None = None, password: str | None = None) -> None:
         self.url, self.confirms_reads = f"nats://{address}", reads == "confirmed"
+        self.user, self.password = user, password
         self.connection: Any = None
 
     async def handle(self, kind: str, request: Body) -> Body | None:
@@ -29,12 +30,21 @@ class Client:
             await asyncio.sleep(0)
             if self.connection is None or not self.connection.is_connected:
                 self.connection = await nats.connect(
-                    self.url, allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore
+                    self.url,
+                    user=self.user,
+                    password=self.password,
+                    allow_reconnect=False,
+                    max_reconnect_attempts=1,
+                    reconnect_time_wait=0,
+                    error_cb=ignore,
                 )
         except ERRORS as error:
             raise Failed(UNAVAILABLE, error) from error
         try:
             return await self.execute(self.connection.jetstream(timeout=0.9), kind, request)
+        except ServiceUnavailableError as error:
+            code = INDETERMINATE if kind == "write" else UNAVAILABLE
+            raise Failed(code, f"JetStream is not available, or not enabled with -js: {error}") from error
         except NoStreamResponseError as error:
             raise Failed(UNAVAILABLE, error) from error
         except ERRORS as error:

@@ -1,0 +1,91 @@
+//! Finds the user and the password that a Compose project gives to its nodes.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::plan::Group;
+
+/// Settings with which the nodes demand credentials.
+const PASSWORD_SETTINGS: [&str; 5] = [
+    "--auth",
+    "--keyFile",
+    "--pass",
+    "ETCD_ROOT_PASSWORD",
+    "MONGO_INITDB_ROOT_PASSWORD",
+];
+
+/// Settings with which the nodes demand TLS.
+const TLS_SETTINGS: [&str; 5] = ["--tls-port", "--tlscert", "requireTLS", "--cert-file", "ETCD_CERT_FILE"];
+
+/// The credentials of a client.
+#[derive(Debug)]
+pub(super) struct Login<'a> {
+    pub(super) user: &'a str,
+    pub(super) password: &'a str,
+}
+
+impl<'a> Login<'a> {
+    /// Returns the credentials for a family of shipped systems, if the settings of the nodes spell out a password.
+    pub(super) fn find(family: &str, nodes: &Group<'a>) -> Option<Self> {
+        let (default_user, users, passwords): (_, &[&str], &[&str]) = match family {
+            "redis" => ("default", &[], &["requirepass", "REDIS_PASSWORD"]),
+            "nats" => ("nats", &["user", "NATS_USERNAME"], &["pass", "NATS_PASSWORD"]),
+            "mongodb" => (
+                "root",
+                &["MONGO_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER"],
+                &["MONGO_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD"],
+            ),
+            "postgres" | "patroni" => (
+                "postgres",
+                &["PATRONI_SUPERUSER_USERNAME", "POSTGRES_USER"],
+                &[
+                    "PATRONI_SUPERUSER_PASSWORD",
+                    "POSTGRESQL_POSTGRES_PASSWORD",
+                    "POSTGRES_PASSWORD",
+                ],
+            ),
+            "mariadb" => ("root", &[], &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"]),
+            _ => return None,
+        };
+        let first = |keys: &[&str]| {
+            keys.iter().find_map(|key| {
+                let mut values = nodes.services.iter().flat_map(|service| service.settings(key));
+                // Anything else is a variable of the container's shell, or the next flag.
+                values.find(|value| !value.starts_with(['$', '-']))
+            })
+        };
+        Some(Self {
+            user: first(users).unwrap_or(default_user),
+            password: first(passwords)?,
+        })
+    }
+
+    /// Returns the URL of each node, without a path.
+    pub(super) fn url(&self, scheme: &str) -> String {
+        let [user, password] = [self.user, self.password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        format!("{scheme}://{user}:{password}@{{client}}")
+    }
+}
+
+/// Returns a warning about the password in the system file, or about access that the client lacks.
+pub(super) fn warning(nodes: &Group<'_>, login: Option<&Login<'_>>) -> Option<String> {
+    let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
+    let tls = TLS_SETTINGS.into_iter().find(is_used).map(|word| (word, "TLS"));
+    // An indented block of this name protects the routes between NATS servers, not their clients.
+    let has_block = |line: &str| line.starts_with("authorization") || line.trim() == "authorization: enabled";
+    let mut lines = nodes.services.iter().flat_map(|service| service.text.lines());
+    let block = lines.any(has_block).then_some("authorization");
+    let password = PASSWORD_SETTINGS.into_iter().find(is_used).or(block);
+    let password = password.filter(|_| login.is_none());
+    match tls.or(password.map(|word| (word, "credentials"))) {
+        Some((word, missing)) => Some(format!(
+            "warning: the nodes set `{word}`, but the client has no {missing}; change the client, or remove the setting in \
+             an override file"
+        )),
+        None => login.map(|login| {
+            format!(
+                "warning: the system file has a copy of the password of the user {}",
+                login.user
+            )
+        }),
+    }
+}
