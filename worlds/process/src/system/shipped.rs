@@ -63,7 +63,7 @@ const KINE: Shipped = Shipped {
 
 const MARIADB: Shipped = Shipped {
     name: "mariadb",
-    about: "one MariaDB server; options: snapshot_isolation=on|off, flush_log=1|0|2; needs mariadbd",
+    about: "one MariaDB server; options: snapshot_isolation=on|off, flush_log=1|0|2, binlog=on|off; needs mariadbd",
     text: include_str!("../../systems/mariadb/mariadb.toml"),
     files: &[],
     variant: None,
