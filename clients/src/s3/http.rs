@@ -155,6 +155,7 @@ impl Http {
     }
 
     pub async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
+        let has_body = !request.body.is_empty();
         let request = self.encode(request)?;
         let Link { mut sender, driver } = self.take_link().await?;
         let (result, driver) = {
@@ -171,7 +172,9 @@ impl Http {
             }
         };
         let (head, body) = result.map_err(|error| RequestError::Broken(error.to_string()))?;
-        self.link = driver.map(|driver| Link { sender, driver });
+        // A server that rejects a request without reading its body may close the connection unannounced, as MinIO does.
+        let is_reusable = head.status.is_success() || !has_body;
+        self.link = driver.filter(|_| is_reusable).map(|driver| Link { sender, driver });
         let body = String::from_utf8_lossy(&body).into_owned();
         if !head.status.is_success() {
             return Err(self.status_error(head.status, &body));
