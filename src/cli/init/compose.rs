@@ -2,8 +2,8 @@
 
 mod client;
 mod login;
-mod plan;
 mod products;
+mod roles;
 mod service;
 
 use std::fs;
@@ -18,7 +18,7 @@ use tribunal_world_process::helper;
 use tribunal_world_process::system::shipped::Shipped;
 
 use self::client::Client;
-use self::plan::{Choices, Role};
+use self::roles::{Choices, Role};
 use self::service::Service;
 
 /// The flags that overrule what `init` finds in a Compose file.
@@ -64,7 +64,7 @@ pub(super) fn write(
         services: &args.services,
         port: args.port,
     };
-    let roles = plan::roles(&all, &choices, &|image| project.exposed_ports(image))?;
+    let roles = roles::choose(&all, &choices, &|image| project.exposed_ports(image))?;
     let client = Client::choose(&roles[0].group, &all, client)?;
     let mut text = system_file(reference, &roles, &client);
     let schema = super::schema_for(&mut text);
@@ -92,7 +92,7 @@ pub(super) fn write(
 
 /// Prints a line that may contain text from the Compose file.
 fn say(line: &str) {
-    eprintln!("{}", line.replace(char::is_control, " "));
+    say!("{}", line.replace(char::is_control, " "));
 }
 
 /// Returns sentences about the nodes and ports that were chosen, with the reasons.

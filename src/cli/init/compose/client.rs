@@ -5,7 +5,7 @@ use toml::{Table, Value};
 use tribunal_world_process::system::shipped::Shipped;
 
 use super::login::{self, Login};
-use super::plan::Group;
+use super::roles::Group;
 use super::service::Service;
 
 const ETCD: &str = r#"leader = "@client"
@@ -16,7 +16,7 @@ functions.register = ["read", "write", "cas"]
 "#;
 
 const TOY: &str = r#"# Adapt client.py to the protocol of your store. It runs on this machine, and reaches the nodes by address and by name.
-# If your store has etcd's API, replace `command` with `api = "etcd"`.
+# If your store has etcd's API, replace `command` with `api = "etcd"`. For "postgres", "mysql" and "s3", also remove `functions`.
 [client]
 command = "python3 client.py {client}"
 functions.register = ["read", "write", "cas"]
@@ -53,7 +53,7 @@ impl Client {
             name => name,
         };
         let shipped = requested.or(Shipped::named(name).copied());
-        let login = shipped.and_then(|shipped| Login::find(family(shipped), nodes));
+        let login = Login::find(shipped.map_or(name, family), nodes);
         let mut client = match shipped {
             Some(shipped) => Self::adapt(shipped, nodes, all, login.as_ref())?,
             None if name == "etcd" => Self {
@@ -61,10 +61,20 @@ impl Client {
                 files: Vec::new(),
                 notes: vec!["client: the built-in one for etcd's API".to_owned()],
             },
+            None if name == "minio" => Self {
+                text: format!(
+                    "ready = \"@client\"\n\n[client]\napi = \"s3\"\nurl = \"{}\"\n",
+                    login.as_ref().unwrap_or(&login::MINIO_DEFAULT).bucket_url()
+                ),
+                files: Vec::new(),
+                notes: vec!["client: the built-in one for S3".to_owned()],
+            },
             None => Self {
                 text: TOY.to_owned(),
                 files: vec![("client.py", include_str!("../python/client.py").to_owned())],
-                notes: vec!["client: none is known for these nodes; adapt client.py, or use --from".to_owned()],
+                notes: vec![
+                    "client: none is known for these nodes; adapt client.py, set `api`, or use --from".to_owned(),
+                ],
             },
         };
         let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
@@ -127,6 +137,7 @@ impl Client {
                 (Some(("url", url)), own_setup)
             }
             ("mariadb", Some(login)) => (Some(("url", login.url("mysql"))), own_setup),
+            ("seaweedfs", Some(login)) => (Some(("url", login.bucket_url())), own_setup),
             _ => (None, own_setup),
         };
         if let (Some(login), Some(options)) = (login, table.get_mut("options").and_then(Value::as_table_mut)) {

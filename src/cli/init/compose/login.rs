@@ -2,7 +2,7 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::plan::Group;
+use super::roles::Group;
 
 /// Settings with which the nodes demand credentials.
 const PASSWORD_SETTINGS: [&str; 5] = [
@@ -15,6 +15,12 @@ const PASSWORD_SETTINGS: [&str; 5] = [
 
 /// Settings with which the nodes demand TLS.
 const TLS_SETTINGS: [&str; 5] = ["--tls-port", "--tlscert", "requireTLS", "--cert-file", "ETCD_CERT_FILE"];
+
+/// The credentials of a MinIO server that is given none.
+pub(super) const MINIO_DEFAULT: Login<'_> = Login {
+    user: "minioadmin",
+    password: "minioadmin",
+};
 
 /// The credentials of a client.
 #[derive(Debug)]
@@ -44,6 +50,11 @@ impl<'a> Login<'a> {
                 ],
             ),
             "mariadb" => ("root", &[], &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"]),
+            "minio" | "seaweedfs" => (
+                MINIO_DEFAULT.user,
+                &["MINIO_ROOT_USER", "MINIO_ACCESS_KEY", "AWS_ACCESS_KEY_ID"],
+                &["MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY", "AWS_SECRET_ACCESS_KEY"],
+            ),
             _ => return None,
         };
         let first = |keys: &[&str]| {
@@ -61,8 +72,17 @@ impl<'a> Login<'a> {
 
     /// Returns the URL of each node, without a path.
     pub(super) fn url(&self, scheme: &str) -> String {
+        format!("{scheme}://{}@{{client}}", self.encoded())
+    }
+
+    /// Returns the URL of a bucket on each node.
+    pub(super) fn bucket_url(&self) -> String {
+        format!("s3://{}@tribunal?endpoint=http://{{client}}", self.encoded())
+    }
+
+    fn encoded(&self) -> String {
         let [user, password] = [self.user, self.password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-        format!("{scheme}://{user}:{password}@{{client}}")
+        format!("{user}:{password}")
     }
 }
 

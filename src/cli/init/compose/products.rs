@@ -65,7 +65,7 @@ const REDIS: Product = product(
     &["port", "REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER", "REDIS_PORT"],
 );
 
-const PRODUCTS: [Product; 10] = [
+const PRODUCTS: [Product; 11] = [
     REDIS,
     SENTINEL,
     coordinator(product(
@@ -117,6 +117,7 @@ const PRODUCTS: [Product; 10] = [
         3306,
         &["port"],
     ),
+    product("minio", &["minio"], &["minio"], 9000, &["address"]),
     product(
         "kafka",
         &["kafka", "cp-kafka", "cp-server"],

@@ -18,7 +18,7 @@ fn init(services: &str, files: &[(&str, &str)], choices: &Choices<'_>) -> Result
         .map(|(name, settings)| Service::read(name, settings, directory.path()))
         .collect_vec();
     let exposed = |image: &str| Vec::from_iter((image == "exposing").then_some(8000));
-    let roles = plan::roles(&all, choices, &exposed).map_err(|error| error.to_string())?;
+    let roles = roles::choose(&all, choices, &exposed).map_err(|error| error.to_string())?;
     let client = Client::choose(&roles[0].group, &all, None).expect("a client");
     let (path, text) = (
         directory.path().join("store.toml"),
@@ -101,6 +101,13 @@ fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
   db-init: {image: exposing, command: join}",
             "? db1:8000 db2:8000",
             "adapt client.py",
+        ),
+        (
+            "
+  s3: {image: minio/minio, command: 'server --console-address :9001 /data', scale: 4,
+       environment: {MINIO_ACCESS_KEY: key, MINIO_SECRET_KEY: a/b}}",
+            "minio s3:9000",
+            "s3://key:a%2Fb@",
         ),
     ] {
         let (nodes, text) = init(services, &files, &Choices::default()).expect(expected);

@@ -67,7 +67,7 @@ impl Group<'_> {
 
 /// Returns the roles. The first one serves the clients, and the others coordinate it. `exposed` returns the ports of an
 /// image.
-pub(super) fn roles<'a>(
+pub(super) fn choose<'a>(
     all: &'a [Service],
     choices: &Choices<'_>,
     exposed: &dyn Fn(&str) -> Vec<u16>,
