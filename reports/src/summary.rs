@@ -179,7 +179,7 @@ fn table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [Strin
 fn properties(properties: &[Property]) -> String {
     let head = "### Properties\n\n| property | verdict | details |\n|---|---|---|\n";
     table(head, properties, |property| {
-        let verdict = words::outcome(property.verdict);
+        let verdict = words::property_outcome(property);
         let verdict = match property.verdict {
             Outcome::Pass | Outcome::Vacuous => verdict.to_owned(),
             Outcome::Fail | Outcome::Unknown | Outcome::Error => format!("**{verdict}**"),

@@ -8,7 +8,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
 use crate::text::{printed, shell_word, visible};
-use crate::words::{clip, outcome, verdict};
+use crate::words::{clip, property_outcome, verdict};
 
 /// The instructions for reproducing a finding without Tribunal, in the run directory.
 pub(crate) const REPRODUCE: &str = "reproduce.md";
@@ -91,7 +91,7 @@ fn line(property: &Property) -> String {
 }
 
 fn title(property: &Property) -> String {
-    format!("  {:<13} {}", outcome(property.verdict), property.title)
+    format!("  {:<13} {}", property_outcome(property), property.title)
 }
 
 /// Returns a line for each property that needs attention, and one that counts the others. Text that is printed further

@@ -200,7 +200,7 @@ impl AvailabilityCheck<'_> {
         let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), length(span_ns)));
         let title = "The cluster serves while a minority is faulty";
         let create = |verdict, detail| property("max-outage", title, PropertyClass::Liveness, verdict, detail);
-        let available = match worst {
+        let mut available = match worst {
             None => create(Outcome::Pass, format!("no such outage lasted longer than {limit}")),
             Some((explanation, span_ns)) => {
                 let detail = format!("{} (the limit is {limit})", describe(&span_ns, self.faults));
@@ -217,10 +217,18 @@ impl AvailabilityCheck<'_> {
             fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
         };
         let exercised = match self.faults.iter().filter(is_test).count() {
-            0 => Aspect::MinorityFault.untested(
-                true,
-                format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
-            ),
+            0 => {
+                let detail = match self.members {
+                    0..3 => "a cluster needs three nodes to have a minority".to_owned(),
+                    _ => format!(
+                        "no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"
+                    ),
+                };
+                if available.verdict == Outcome::Pass {
+                    available.verdict = Outcome::Vacuous;
+                }
+                Aspect::MinorityFault.untested(true, detail)
+            }
             count => {
                 let detail = format!("{} on a minority lasted longer than {limit}", counted(count, "fault"));
                 Aspect::MinorityFault.property(Outcome::Pass, detail)

@@ -62,6 +62,7 @@ impl LoadControl {
     pub fn is_paused(&self) -> bool {
         let now = self.recorder.elapsed().as_millis() as u64;
         let is_between_bursts = |period: u64| (now % period) as f64 >= period as f64 * BURST_SHARE;
-        self.may_pause && now < self.paused_until_ms.load(Ordering::Relaxed) || self.period_ms.is_some_and(is_between_bursts)
+        self.may_pause && now < self.paused_until_ms.load(Ordering::Relaxed)
+            || self.period_ms.is_some_and(is_between_bursts)
     }
 }

@@ -10,7 +10,7 @@ use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::GeneratorContext;
-use tribunal_workload::{Mix, ClientIndex, Generator, RegisterSettings};
+use tribunal_workload::{ClientIndex, Generator, Mix, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::backend::{DiskModel, SystemTraits};
@@ -254,7 +254,10 @@ impl RunSpec {
         if self.read_share().is_none() && self.config.delete_share.is_none() {
             return usual;
         }
-        let (reads, deletes) = (self.read_share().unwrap_or(0.5), self.config.delete_share.unwrap_or(0.0));
+        let (reads, deletes) = (
+            self.read_share().unwrap_or(0.5),
+            self.config.delete_share.unwrap_or(0.0),
+        );
         let weight = |share: f64| (share * 10_000.0).round() as u32;
         let stores = (1.0 - reads) * (1.0 - deletes);
         Mix {

@@ -57,6 +57,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
     let interrupted = interrupt::flag()?;
     let op_timeout = args.op_timeout.or(file.details().map_err(usage)?.timeouts.operation);
     let op_timeout = op_timeout.unwrap_or(tribunal_runner::RunConfig::DEFAULT_OP_TIMEOUT);
+    let is_single = file.count() == Some(1);
     let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };
@@ -72,6 +73,12 @@ pub fn run(args: &DoctorArgs) -> Exit {
         }
         0 => {
             let file = tribunal_reports::shell_word(&path.to_string_lossy());
+            if is_single {
+                answer!(
+                    "       to test its recovery from power failures, run: {} crash-test --system {file}",
+                    program()
+                );
+            }
             answer!("PASS  no problems found; next, run: {} run --system {file}", program());
         }
         1 => answer!("FAIL  found 1 problem; see {GUIDE}"),

@@ -182,11 +182,11 @@ impl Progress for ProgressDisplay {
 /// Describes a stage for a log.
 fn describe_stage(stage: Stage) -> &'static str {
     match stage {
-        Stage::Start => "starting the cluster",
+        Stage::Start => "starting",
         Stage::Safety => "running the workload",
-        Stage::Heal => "repairing faults",
+        Stage::Heal => "ending the workload and any faults",
         Stage::Narrow => "narrowing down the failure",
-        Stage::Liveness => "waiting for every node to recover",
+        Stage::Liveness => "checking that every node serves requests",
         Stage::FinalReads => "reading the final state",
         Stage::Check => "checking the history",
         Stage::Report => "writing the report",

@@ -84,7 +84,11 @@ pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
 
 /// The names and the functions of the built-in workloads that the released enum [`Workload`] has no variant for.
 #[doc(hidden)]
-pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[(Log::NAME, Log::FUNCTIONS), (Listing::NAME, Listing::FUNCTIONS), (RwRegister::NAME, RwRegister::FUNCTIONS)];
+pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[
+    (Log::NAME, Log::FUNCTIONS),
+    (Listing::NAME, Listing::FUNCTIONS),
+    (RwRegister::NAME, RwRegister::FUNCTIONS),
+];
 
 // Released names.
 #[doc(hidden)]

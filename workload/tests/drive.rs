@@ -517,10 +517,7 @@ fn a_node_that_never_answers_violates_progress_and_is_named() {
     assert!(operations.len() <= 6, "bounded: {}", operations.len());
     let property = progress_property(std::slice::from_ref(&progress), Duration::from_secs(5));
     assert_eq!(property.verdict, Outcome::Fail);
-    assert_eq!(
-        property.detail,
-        "n2 did not complete a write or a read within 5 s"
-    );
+    assert_eq!(property.detail, "n2 did not complete a write or a read within 5 s");
 
     let stalled = NodeProgress {
         stall: Duration::from_secs(2),

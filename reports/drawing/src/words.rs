@@ -142,6 +142,14 @@ pub fn outcome(outcome: Outcome) -> &'static str {
     }
 }
 
+/// Like [`outcome`], but a gap in the coverage does not read like a bug of the system.
+pub fn property_outcome(property: &Property) -> &'static str {
+    match (property.class, property.verdict) {
+        (PropertyClass::Coverage, Outcome::Fail) => "not met",
+        (_, verdict) => outcome(verdict),
+    }
+}
+
 /// Formats a property that does not hold, verdict first, so that its title is not taken for the result.
 pub fn failure(property: &Property) -> String {
     format!("{}: {}: {}", outcome(property.verdict), property.title, property.detail)

@@ -82,7 +82,7 @@ pub(super) fn write(
         None => draft.headline(|| {
             let all = total(results.coverage.values());
             format!(
-                "recovered from {} at level {level}{tears} · {} of {} crash points, with {} of {} states",
+                "recovered from {} at level {level}{tears} · {} of {} crash points, with {} of the {} states that they allow",
                 plural(results.tried.values().sum::<u64>(), "crash state"),
                 grouped(all.points_tried),
                 grouped(all.points),

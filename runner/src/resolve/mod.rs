@@ -20,8 +20,8 @@ use tribunal_world_process::{DiskMode, Snapshots};
 #[cfg(feature = "bundled")]
 pub(crate) use self::nemesis::needs_volatile_disk;
 use crate::backend::{Capabilities, Defaults, Feature, SystemTraits};
-use crate::client::SystemClient;
 use crate::bursts::LoadShape;
+use crate::client::SystemClient;
 use crate::coverage::Aspect;
 use crate::extensions::Extensions;
 use crate::nemesis::tables::SequenceFile;
@@ -96,7 +96,8 @@ pub(crate) fn resolve(
         workload,
     };
     ensure!(
-        config.delete_share.is_none() || clients.factory.protocol() == Protocol::Etcd && clients.workload.name() == "register",
+        config.delete_share.is_none()
+            || clients.factory.protocol() == Protocol::Etcd && clients.workload.name() == "register",
         "--delete-share needs the workload register and etcd's API"
     );
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
@@ -210,7 +211,8 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
         "--etcd-flag needs real nodes of etcd or the bundled store; a system file has its flags in `command`"
     );
     ensure!(
-        config.load.is_none() && config.read_share.is_none() && config.delete_share.is_none() || !system.has_virtual_time,
+        config.load.is_none() && config.read_share.is_none() && config.delete_share.is_none()
+            || !system.has_virtual_time,
         "in simulation, the seed chooses the load; remove --load, --read-share and --delete-share"
     );
     if config.isolation.is_some() {

@@ -22,8 +22,8 @@ pub use self::RunConfig as Settings;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
 use self::values::{
-    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, etcd_flag, share, isolation, nodes, per_node, positive_duration,
-    rate, size,
+    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, etcd_flag, isolation, nodes, per_node,
+    positive_duration, rate, share, size,
 };
 use crate::bursts::LoadShape;
 use crate::coverage::Aspect;

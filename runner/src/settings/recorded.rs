@@ -82,7 +82,10 @@ impl RunConfig {
         // A flag of etcd may name a file to write.
         if let Some(recorded) = flags.remove("etcd-flag") {
             let named = shell_flags(&[("etcd-flag".to_owned(), recorded)].into());
-            ensure!(!self.etcd_flag.is_empty(), "{path} passes flags to the nodes; if you trust it, add{named}");
+            ensure!(
+                !self.etcd_flag.is_empty(),
+                "{path} passes flags to the nodes; if you trust it, add{named}"
+            );
         }
         let mut words = Vec::new();
         for (flag, value) in &flags {
@@ -171,7 +174,9 @@ mod tests {
         let pairs = REVIEWED.split(' ').filter_map(|word| word.split_once('='));
         let flags: BTreeMap<String, String> = pairs.map(|(flag, value)| (flag.into(), value.into())).collect();
         // `repeating` takes these only from the command line.
-        let recorded = RECORDED.keys().filter(|flag| !["url", "etcd-flag"].contains(&flag.as_str()));
+        let recorded = RECORDED
+            .keys()
+            .filter(|flag| !["url", "etcd-flag"].contains(&flag.as_str()));
         assert!(recorded.sorted().eq(flags.keys()), "{RECORDED:?}");
         let config = RunConfig::parse_words(REVIEWED.split(' ').map(|word| format!("--{word}").replace("=true", "")));
         assert_eq!(config.expect("valid flags").flags(), flags);

@@ -170,9 +170,13 @@ pub(super) fn etcd_flag(text: &str) -> Result<String, String> {
     };
     let is_reserved = ["name", "config-file", "log-outputs"].contains(&name)
         || ["-dir", "-urls"].iter().any(|end| name.ends_with(end))
-        || ["initial-cluster", "discovery"].iter().any(|start| name.starts_with(start));
+        || ["initial-cluster", "discovery"]
+            .iter()
+            .any(|start| name.starts_with(start));
     match is_reserved {
-        true => Err("Tribunal chooses the names, directories and addresses; to set them, write a system file".to_owned()),
+        true => {
+            Err("Tribunal chooses the names, directories and addresses; to set them, write a system file".to_owned())
+        }
         false => Ok(text.to_owned()),
     }
 }

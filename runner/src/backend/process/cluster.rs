@@ -46,7 +46,9 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
     let built_in = run.built_in.map(|active| Arc::clone(&active.client));
-    let options = StartOptions::default().client(built_in).etcd_flags(spec.config.etcd_flag.clone());
+    let options = StartOptions::default()
+        .client(built_in)
+        .etcd_flags(spec.config.etcd_flag.clone());
     let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);
     let start = with_notices(start, |line| run.progress.notice(line));
     let cluster = match unless_stopped(run.stop, watched(run, None, start)).await {

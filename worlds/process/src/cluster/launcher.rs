@@ -27,7 +27,11 @@ impl Launcher {
     /// Creates a launcher with one host for each node, in order.
     pub(super) fn new(layout: Arc<Layout>, hosts: Vec<Box<dyn Host>>, etcd_flags: Vec<String>) -> Self {
         let hosts = layout.nodes.iter().copied().zip(hosts).collect();
-        Self { layout, hosts, etcd_flags }
+        Self {
+            layout,
+            hosts,
+            etcd_flags,
+        }
     }
 
     pub(super) fn host(&self, node: NodeId) -> &dyn Host {
