@@ -119,8 +119,8 @@ impl<'a> Element<'a> {
         };
         let remove = self.remove.filter(|remove| remove.ending != Ending::Fail);
         let mut gone = remove.filter(|remove| remove.ending == Ending::Ok);
-        for index in reads.partition_point(|read| !precedes(present, read))..reads.len() {
-            let read = reads[index];
+        let first_later = reads.partition_point(|read| !precedes(present, read));
+        for (index, &read) in reads.iter().enumerate().skip(first_later) {
             if gone.is_some_and(|gone| precedes(gone, read)) {
                 break;
             }

@@ -49,8 +49,8 @@ impl Service {
             .map(|path| directory.join(path));
         let dockerfile = context
             .iter()
-            .map(|path| path.join(build["dockerfile"].as_str().unwrap_or("Dockerfile")));
-        let dockerfile = dockerfile.last();
+            .map(|path| path.join(build["dockerfile"].as_str().unwrap_or("Dockerfile")))
+            .next_back();
         let recipe = dockerfile.as_deref().and_then(read).unwrap_or_default();
         let instructions = |keyword: &'static str| {
             let lines = recipe.lines().map(str::split_whitespace);

@@ -142,11 +142,7 @@ impl ClientTable {
                 Some(level) => Ok(level),
                 None => Err((
                     level.span(),
-                    unknown(
-                        "level",
-                        level.get_ref(),
-                        Isolation::ALL.map(Isolation::name).into_iter(),
-                    ),
+                    unknown("level", level.get_ref(), Isolation::ALL.map(Isolation::name)),
                 )),
             });
         Ok(ApiSettings {

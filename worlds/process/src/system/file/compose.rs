@@ -131,15 +131,17 @@ pub(super) struct ComposeKeys {
 /// A node, with its name in the project and its service.
 type ServiceNode<'a> = (String, &'a DeclaredService);
 
-/// Checks the keys. If there is a Compose file, it takes the `[[role]]` tables, and returns a stand-in for the command
-/// of the nodes, the roles, and the settings.
+/// A stand-in for the command of the nodes, and their roles.
+type StandIns = (NodeCommand, Roles);
+
+/// Checks the keys. If there is a Compose file, it takes the `[[role]]` tables, and returns the nodes and the settings.
 pub(super) fn check(
     file: Option<Spanned<String>>,
     keys: ComposeKeys,
     (tables, own_faults): (&mut Vec<Spanned<NodeTable>>, &[String]),
     network: Option<&Spanned<NetworkMode>>,
     directory: &Path,
-) -> Result<Option<((NodeCommand, Roles), Compose)>, Mistake> {
+) -> Result<Option<(StandIns, Compose)>, Mistake> {
     let Some(file) = file else {
         let stray = keys
             .services
