@@ -355,15 +355,15 @@ mod tests {
 
     #[test]
     fn only_an_outage_under_one_fault_on_a_minority_is_limited() {
-        use Outcome::{Fail, Pass, Unknown};
+        use Outcome::{Fail, Pass, Unknown, Vacuous};
         for (outage, pauses, expected) in [
             (3..6, vec![(2..10, 1)], [Pass, Pass]),
             (3..7, vec![(2..10, 1)], [Fail, Pass]),
             // The cluster has its full limit once the majority is back.
-            (3..13, vec![(2..10, 2)], [Pass, Fail]),
+            (3..13, vec![(2..10, 2)], [Vacuous, Fail]),
             (3..15, vec![(2..10, 2)], [Fail, Fail]),
             // Both faults are too short to show whether the cluster would have recovered without their end.
-            (3..9, vec![(2..5, 1), (6..9, 1)], [Pass, Fail]),
+            (3..9, vec![(2..5, 1), (6..9, 1)], [Vacuous, Fail]),
             // The time after the clients have stopped does not count.
             (18..20, vec![(2..10, 1)], [Pass, Pass]),
         ] {

@@ -53,7 +53,7 @@ fn bucket(url: &str, variables: &[(&str, &str)]) -> Result<Bucket, ClientError> 
     })
 }
 
-/// Starts a server for one connection. Returns its client, and the heads of the requests that it receives.
+/// Starts a server for one client. Returns its client, and the heads of the requests that it receives.
 fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("s3://KEY:SECRET@b?endpoint=http://{}", listener.local_addr().unwrap());
@@ -61,6 +61,9 @@ fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
     std::thread::spawn(move || {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
         for response in responses {
+            if stream.fill_buf().unwrap().is_empty() {
+                stream = BufReader::new(listener.accept().unwrap().0);
+            }
             let mut head = String::new();
             while stream.read_line(&mut head).unwrap() > 2 {}
             let length = head
@@ -144,6 +147,16 @@ async fn only_a_missing_key_is_an_absent_value() {
         );
     }
     assert_eq!(session.call(&request("read")).await.get("value"), Some(&json!("1x")));
+}
+
+#[tokio::test]
+async fn a_connection_is_not_reused_after_a_rejected_write() {
+    let (http, _) = serve(&[response(200, ""), error(412, "PreconditionFailed")]);
+    let mut session = Session::new(http);
+    for is_open in [true, false] {
+        session.call(&request("write")).await;
+        assert_eq!(session.is_open(), is_open);
+    }
 }
 
 #[tokio::test]
