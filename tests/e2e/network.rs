@@ -101,6 +101,41 @@ fn a_partition_finds_the_bug_of_a_toy_that_uses_udp_and_host_names() {
     assert_eq!(code, 0, "{text}");
 }
 
+/// Each node listens on a socket that the others can reach, and starts only if `/sys` shows its own interfaces.
+const SOCKET_NODE: &str = r#"
+import os, runpy, socket
+assert sorted(os.listdir("/sys/class/net")) == sorted(name for _, name in socket.if_nameindex())
+listener = socket.socket(socket.AF_UNIX)
+listener.bind(os.path.abspath(socket.gethostname() + ".sock"))
+listener.listen()
+runpy.run_path("datagrams.py", run_name="__main__")
+"#;
+
+#[test]
+fn a_partition_names_the_unix_sockets_that_lead_around_it() {
+    if !has_private_network() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = include_str!("network/datagrams.toml").replace("datagrams.py server BUG", "node.py server none");
+    for (name, text) in [
+        ("store.toml", file.as_str()),
+        ("datagrams.py", include_str!("network/datagrams.py")),
+        ("node.py", SOCKET_NODE),
+        ("fault.toml", "steps = [{fault = 'isolate', target = 'n2', for = '2s'}]"),
+    ] {
+        fs::write(directory.path().join(name), text).expect("written");
+    }
+    let run = "run --system store.toml --nemesis fault.toml --time-limit 4s --min-ok 1 --no-sensitivity";
+    let (code, text) = tribunal(directory.path(), run);
+    assert_eq!(code, 0, "{text}");
+    let summary = fs::read_to_string(directory.path().join("runs/run/latest/summary.md")).expect("a summary");
+    assert!(
+        summary.contains("could still pass through the Unix socket") && summary.contains("n2.sock"),
+        "{summary}"
+    );
+}
+
 #[test]
 fn the_bundled_store_passes_and_its_run_is_repeated_on_the_same_network() {
     if !has_private_network() {

@@ -41,6 +41,11 @@ fn the_users_files_do_not_change() {
 }
 
 #[test]
+fn a_host_with_a_noexec_home_and_forwardings_keeps_its_data() {
+    scenario("uses_other_directories");
+}
+
+#[test]
 fn bad_hosts_are_reported_before_anything_starts() {
     scenario("reports_bad_hosts_before_anything_starts");
 }

@@ -97,12 +97,24 @@ leaves_the_users_files_alone() {
   [ -d "$HOSTS/db2/users/ops/data" ] || fail "~ is not the home directory: $(ls -A "$HOSTS/db2/users/ops")"
 }
 
+uses_other_directories() {
+  system ops none
+  sed -i "2i ssh.agent_directory = '/run/users/programs'\nssh.keep_data = true" "$file"
+  # A forwarding that can be set up only once must not stop the second login.
+  printf '%s\n' 'LocalForward 7999 localhost:1' 'ExitOnForwardFailure yes' 'ControlMaster auto' "ControlPath $HOSTS/master-%h" >>"$HOSTS/root/.ssh/config"
+  nsenter -t "$(cat "$HOSTS/db1/pid")" -m sh -c 'mount --bind /run/users/ops /run/users/ops && mount -o remount,bind,noexec /run/users/ops'
+  expect 0 '^PASS' run --system "$file" --nemesis none --time-limit 1s --min-ok 1
+  [ -s "$HOSTS/db1$(sed 's,^ops@db1:/run,,' runs/run/latest/nodes/n1/kept-data.txt)/log" ] || fail "the data is not where the run says"
+}
+
 works_without_privileges() {
   system guest none
-  expect 0 '/dev/net/tun' doctor "$file"
+  expect 3 '/dev/net/tun' doctor "$file"
   grep -q 'faults on these hosts: kill, pause' out || fail "doctor does not list the faults"
   expect 64 'isolate needs the private network' run --system "$file" --nemesis isolate
-  expect 0 '^PASS' run --system "$file" --nemesis kill,pause --nemesis-interval 1s --time-limit 6s --rate 40 --seed 1 --allow-untested faults,power-failure
+  expect 0 '^PASS' run --system "$file" --nemesis kill,pause --nemesis-interval 1s --time-limit 6s --rate 40 --seed 1 --allow-untested faults,power-failure,volatile-disk
+  expect 0 'sudo = true' run --system "$file" --nemesis-interval 1s --time-limit 3s --min-ok 1 --seed 1 --allow-untested faults,power-failure,volatile-disk
+  grep -q 'cannot be injected here' runs/run/latest/summary.md || fail "the report omits the partitions: $(cat runs/run/latest/summary.md)"
   is_clean_within 0 db1 db2 db3
 }
 
@@ -142,7 +154,7 @@ leaves_nothing_after_a_silent_loss() {
   is_clean_within 5 db1 db2 db3
   wait $!
   [ $? = 4 ] || fail "the loss of a host must not count against the system"
-  grep -q 'lost the connection to SSH host' out || fail "the loss is not reported"
+  grep -qE '^HARNESS ERROR[^:]*lost the connection to SSH host' out || fail "the loss is not reported first"
 }
 
 a_broken_connection_is_a_harness_error() {
