@@ -200,15 +200,17 @@ impl Probes {
             found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
         };
         let host = word.rsplit_once(':').map_or(word, |(host, _)| host);
-        let by_host_name = || {
+        let by_host_name = |name: &str| {
             let mut found = nodes
                 .iter()
-                .filter(|(node, _)| self.commands.launcher.host(*node).has_name(host));
+                .filter(|(node, _)| self.commands.launcher.host(*node).has_name(name));
             found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
         };
         only(word, &["client", "peer", "link"])
             .or_else(|| only(host, &["name", "host", "link_host"]))
-            .or_else(by_host_name)
+            .or_else(|| by_host_name(host))
+            // Servers are often named like their hosts, but in capitals.
+            .or_else(|| by_host_name(&host.to_ascii_lowercase()))
     }
 
     /// Logs each error once. They are normal during faults, but they also explain a leader that was never seen.
