@@ -72,14 +72,14 @@ mod tests {
 
     #[test]
     fn a_user_gets_the_groups_and_the_home_that_an_engine_would_give() {
-        let passwd = "root:x:0:0::/root:/bin/sh\ndb:x:1000:999::/home/db:/bin/sh\n\nbroken";
+        let passwd = "root:x:0:0::/root:/bin/sh\ndb:x:1000:999::/var/lib/db:/bin/sh\n\nbroken";
         let groups = "root:x:0:\ncerts:x:101:other,db\nwheel:x:10:other";
         for (wanted, expected) in [
             ("", "0 [0] /root"),
-            ("db", "1000 [999, 101] /home/db"),
-            ("1000", "1000 [999, 101] /home/db"),
-            ("db:wheel", "1000 [10] /home/db"),
-            ("1000:0", "1000 [0] /home/db"),
+            ("db", "1000 [999, 101] /var/lib/db"),
+            ("1000", "1000 [999, 101] /var/lib/db"),
+            ("db:wheel", "1000 [10] /var/lib/db"),
+            ("1000:0", "1000 [0] /var/lib/db"),
             ("1001", "1001 [0] /"),
         ] {
             let User { id, groups, home, .. } = resolve(wanted, passwd, groups).expect(wanted);
