@@ -10,6 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 use tribunal_world_process::DiskMode;
 
+use super::aim;
 use super::space::{FaultChoice, SearchSpace};
 use super::table::Assumption;
 use crate::bursts::LoadShape;
@@ -18,6 +19,9 @@ use crate::{Registry, RunConfig, Test};
 
 /// Number of operations that must succeed in a test with triggers.
 const TRIGGERED_OK_MIN: u64 = 40;
+
+/// etcd's default election timeout. Runs usually have a shorter one.
+const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Something that a test has or lacks. The search reports which features it tried, and which ones a failure needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,10 +63,13 @@ impl SearchSpace {
         (config.fail_fast, config.no_sensitivity) = (true, true);
         // Workloads take turns, so that a short search reaches each of them.
         let turn = (seed / self.shards + case as u64) % self.workloads.len() as u64;
-        config.workload = Some(self.workloads[turn as usize].clone());
-        self.draw_faults(&mut config, &self.strategies[case].faults, rng);
-        self.draw_load(&mut config, rng);
-        let options = self.draw_cluster(&mut config, rng);
+        let choice = &self.strategies[case].faults;
+        // The first workload is the system's usual one. Aimed faults are too rare to be spread over all workloads.
+        let is_aimed = choice.is_aimed() && rng.random_bool(0.4);
+        config.workload = Some(self.workloads[if is_aimed { 0 } else { turn as usize }].clone());
+        self.draw_faults(&mut config, choice, rng);
+        self.draw_load(&mut config, choice, rng);
+        let options = self.draw_cluster(&mut config, choice, rng);
         TestSettings { config, options }
     }
 
@@ -87,13 +94,21 @@ impl SearchSpace {
                 config.trigger = vec![(*trigger).to_owned()];
                 Vec::new()
             }
+            FaultChoice::OneTrigger => {
+                let aimed = aim::draw(&self.faults, self.knows_leader, rng);
+                config.trigger = vec![aimed.trigger];
+                let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
+                config.nemesis_interval.get_or_insert(Duration::from_millis(interval));
+                aimed.provoked_by.into_iter().collect()
+            }
             FaultChoice::Fixed(list) => vec![list.clone()],
         };
         let is_scheduled = matches!(choice, FaultChoice::Subset(_) | FaultChoice::Mixed);
-        if !matches!(choice, FaultChoice::Fixed(_)) && rng.random_bool(0.4) {
-            faults.extend(self.maintenance.choose(rng).cloned());
+        if !matches!(choice, FaultChoice::Fixed(_)) && rng.random_bool(0.5) {
+            let count = pick(rng, &[1, 2, 3]);
+            faults.extend(self.maintenance.sample(rng, count).cloned());
         }
-        if let FaultChoice::Trigger(_) = choice {
+        if let FaultChoice::Trigger(_) | FaultChoice::OneTrigger = choice {
             // Triggers rest while a run is short of operations, and faults matter more here than one test's coverage.
             config.min_ok.get_or_insert(TRIGGERED_OK_MIN);
         }
@@ -109,15 +124,16 @@ impl SearchSpace {
                 config.exclude = vec!["leader".to_owned()];
             }
         }
-        let seconds = if is_scheduled && config.nemesis_interval.is_some() {
-            pick(rng, &[8, 12, 16])
-        } else {
-            pick(rng, &[12, 20])
+        let seconds = match choice {
+            // A scenario takes up to 15 s, and the last one is cut off.
+            FaultChoice::Trigger(_) => pick(rng, &[24, 32]),
+            _ if is_scheduled && config.nemesis_interval.is_some() => pick(rng, &[8, 12, 16]),
+            _ => pick(rng, &[12, 20]),
         };
         config.time_limit.get_or_insert(Duration::from_secs(seconds));
         let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
         if self.varies_disk {
-            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.8);
+            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.7);
             let needs_volatile = faults.iter().any(|name| needs_volatile_disk(name));
             let disk = if is_volatile || needs_volatile {
                 DiskMode::Volatile
@@ -129,16 +145,26 @@ impl SearchSpace {
         config.nemesis = Some(fault_list(faults.into_iter().sorted().dedup()));
     }
 
-    fn draw_load(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) {
-        config.keys = config.keys.or(pick(rng, &[Some(1), Some(3), None, None, Some(100)]));
-        let per_node = pick(
-            rng,
-            &[Some(1), None, None, Some(if self.uses_etcd_api { 8 } else { 3 })],
-        );
+    fn draw_load(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) {
+        let (many, fast) = if self.uses_etcd_api { (8, 1_000.0) } else { (3, 600.0) };
+        let mut keys = pick(rng, &[Some(1), Some(3), None, None, Some(100)]);
+        let mut per_node = pick(rng, &[Some(1), None, None, Some(many)]);
+        let mut rate = pick(rng, &[Some(40.0), None, None, Some(600.0)]);
+        let mut read_share = pick(rng, &[None, None, Some(0.2), Some(0.8)]);
+        // Recoveries have two extremes that independent draws would hardly ever combine.
+        match rng.random_range(0..10) {
+            _ if !matches!(choice, FaultChoice::Trigger(_) | FaultChoice::OneTrigger) => {}
+            // A node that was away has a large backlog.
+            0..3 => (per_node, rate, read_share) = (Some(many), Some(fast), Some(0.2)),
+            // A lost write is read before another write replaces it.
+            3..7 => (keys, per_node, rate) = (Some(100), Some(1), Some(40.0)),
+            _ => {}
+        }
+        config.keys = config.keys.or(keys);
         config.concurrency = config.concurrency.or(per_node.map(PerNode::each));
-        config.rate = config.rate.or(pick(rng, &[Some(40.0), None, None, Some(600.0)]));
+        config.rate = config.rate.or(rate);
+        config.read_share = config.read_share.or(read_share);
         config.load = config.load.or(pick(rng, &[None, None, Some(LoadShape::Bursts)]));
-        config.read_share = config.read_share.or(pick(rng, &[None, None, Some(0.2), Some(0.8)]));
         if self.uses_etcd_api && config.workload.as_deref() == Some("register") {
             config.value_bytes = config.value_bytes.or(pick(rng, &[None, None, Some(512), Some(16_384)]));
             config.delete_share = config.delete_share.or(pick(rng, &[None, None, Some(0.3)]));
@@ -146,7 +172,7 @@ impl SearchSpace {
     }
 
     /// Draws the size and the settings of the cluster, and returns the options of its system file.
-    fn draw_cluster(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) -> Vec<String> {
+    fn draw_cluster(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) -> Vec<String> {
         config.nodes = config.nodes.or(self.table.nodes.choose(rng).copied());
         if self.takes_etcd_flags {
             config.nodes = config.nodes.or(pick(rng, &[Some(1), None, None, None, None, Some(5)]));
@@ -154,6 +180,17 @@ impl SearchSpace {
             if self.takes_catchup_entries && config.snapshot_count.is_some() {
                 config.snapshot_catchup_entries = config.snapshot_catchup_entries.or(pick(rng, &[None, Some(10)]));
             }
+        }
+        // With etcd's own timing, its internal retries fall inside a failover. Scenarios would only get slower.
+        let chance = match choice {
+            FaultChoice::Trigger(_) | FaultChoice::OneTrigger => 0.0,
+            FaultChoice::Fixed(_) => 0.6,
+            FaultChoice::Subset(_) | FaultChoice::Mixed => 0.15,
+        };
+        let is_timed = config.election_timeout.is_some() || config.op_timeout.is_some();
+        if self.takes_etcd_flags && !is_timed && rng.random_bool(chance) {
+            config.election_timeout = Some(ETCD_ELECTION_TIMEOUT);
+            config.op_timeout = Some(ETCD_ELECTION_TIMEOUT * 2);
         }
         for choices in &self.etcd_flags {
             let flag = choices.choose(rng).filter(|_| rng.random_bool(0.3));

@@ -1,7 +1,7 @@
 //! Runs the tests of a search, several at a time, until the budget ends.
 #![expect(clippy::disallowed_methods, reason = "the budget of a search is real time")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use anyhow::Context as _;
 use tribunal_history::campaign::{CampaignRun, FailingRun, Failure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{PropertyClass, Report};
-use tribunal_nemesis::fault_name;
 
-use super::draw::{DrawnTest, TestFeature, TestSettings};
+use super::draw::{DrawnTest, TestSettings};
 use super::feedback::TestOrder;
 use super::journal::{self, Entry, Journal, TestEntry};
+use super::observed::Observed;
 use super::reduce::Reduction;
 use super::room::JobLimit;
-use super::table::Assumption;
 use super::{Search, fingerprint};
 use crate::campaigns::folder::RUNS_DIR;
 use crate::campaigns::{Results, harness_error, remove_empty_case_dirs, run_record};
+use crate::nemesis::triggers::PointHistory;
 use crate::outcome::ExitPolicy;
 use crate::threads::{STACK_BYTES, until_set};
 use crate::{Quiet, Test, block_on};
@@ -42,7 +42,7 @@ const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
 const TESTS_MIN: u32 = 20;
 
 /// Largest share of the tests that reduce or repeat known failures.
-const FOLLOW_UP_SHARE: f64 = 0.3;
+const FOLLOW_UP_SHARE: f64 = 0.2;
 
 /// Number of run directories that are kept for each failure, besides that of its smallest test.
 const DIRS_PER_FAILURE: u32 = 3;
@@ -82,6 +82,9 @@ struct Execution<'a> {
     journal: Journal,
     on_event: &'a dyn Fn(SearchEvent<'_>),
     order: TestOrder,
+    points: PointHistory,
+    /// The crash points that this process has written to the journal.
+    journaled_points: BTreeMap<String, bool>,
     reductions: Vec<Reduction>,
     /// The number of tests that each failure occurred in.
     seen: BTreeMap<String, u32>,
@@ -131,6 +134,8 @@ impl Search {
             journal,
             on_event,
             order: TestOrder::new(self, &earlier),
+            points: PointHistory::default(),
+            journaled_points: BTreeMap::new(),
             reductions: Vec::new(),
             seen,
             overheads: Vec::new(),
@@ -257,6 +262,8 @@ impl Execution<'_> {
     ) -> anyhow::Result<()> {
         let mut test = drawn.test.clone();
         test.spec.config.runs_dir = self.results.path().join(RUNS_DIR);
+        // A follow-up measures what its command does alone.
+        test.spec.nemesis.triggers.history = reduction.is_none().then(|| self.points.clone());
         let work = move || {
             let began = Instant::now();
             let result = catch_unwind(AssertUnwindSafe(|| run(&test, stop)));
@@ -279,14 +286,14 @@ impl Execution<'_> {
         let Finished {
             drawn, reduction, took, ..
         } = finished;
-        let (mut run, exercised, dir) = match finished.result {
+        let (mut run, observed, dir) = match finished.result {
             Ok((report, dir)) => {
-                let (failures, exercised) = (fingerprint::failures(&report), exercised(&drawn, &report));
+                let (failures, observed) = (fingerprint::failures(&report), Observed::read(&drawn, &report, &dir));
                 let inside = dir.strip_prefix(self.results.path()).ok().and_then(Path::to_str);
                 let run = run_record(&drawn.test, report, inside.map(str::to_owned));
-                (CampaignRun { failures, ..run }, exercised, Some(dir))
+                (CampaignRun { failures, ..run }, observed, Some(dir))
             }
-            Err(error) => (harness_error(&format!("{error:#}")), BTreeSet::new(), None),
+            Err(error) => (harness_error(&format!("{error:#}")), Observed::default(), None),
         };
         (run.case, run.seed, run.took_ms) = (drawn.case, drawn.test.seed(), took.as_millis() as u64);
         if run.outcome == RunOutcome::Interrupted {
@@ -312,7 +319,7 @@ impl Execution<'_> {
             let id = &self.reductions[index].smallest.failure;
             let shown = run.failures.iter().find(|failure| failure.id == *id);
             let shown = shown.map(|failure| self.failing_run(&run, failure));
-            is_kept |= self.reductions[index].finish(drawn.clone(), shown);
+            is_kept |= self.reductions[index].finish(drawn.clone(), shown, observed.scenario.clone());
             self.journal
                 .append(Entry::Smallest(self.reductions[index].smallest.clone()))?;
         }
@@ -320,7 +327,7 @@ impl Execution<'_> {
             discard(dir, &mut run);
         }
         if counts {
-            self.record(&drawn, &run, &causes, exercised)?;
+            self.record(&drawn, &run, &causes, observed)?;
         }
         (self.on_event)(SearchEvent::Counts {
             tests: self.tests,
@@ -353,15 +360,19 @@ impl Execution<'_> {
         drawn: &DrawnTest,
         run: &CampaignRun,
         causes: &[Failure],
-        exercised: BTreeSet<TestFeature>,
+        mut observed: Observed,
     ) -> anyhow::Result<()> {
         self.results.append(run)?;
         self.tests += 1;
+        let is_new = |name: &String, is_tried: &mut bool| self.journaled_points.get(name) < Some(is_tried);
+        observed.crash_points.retain(is_new);
+        self.journaled_points.extend(observed.crash_points.clone());
         let entry = TestEntry {
+            crash_points: observed.crash_points,
             case: run.case,
             seed: run.seed,
             features: drawn.features.clone(),
-            exercised,
+            exercised: observed.exercised,
             failures: causes.iter().map(|failure| failure.id.clone()).collect(),
             elapsed_ms: self.elapsed().as_millis() as u64,
         };
@@ -375,7 +386,8 @@ impl Execution<'_> {
             }
             (self.on_event)(SearchEvent::NewFailure(failure));
             if failure.class != PropertyClass::Harness {
-                let reduction = Reduction::new(failure.id.clone(), drawn.clone(), self.failing_run(run, failure));
+                let run = self.failing_run(run, failure);
+                let reduction = Reduction::new(failure.id.clone(), drawn.clone(), run, observed.scenario.clone());
                 self.journal.append(Entry::Smallest(reduction.smallest.clone()))?;
                 self.reductions.push(reduction);
             }
@@ -405,30 +417,4 @@ fn discard(dir: Option<PathBuf>, run: &mut CampaignRun) {
     if dir.is_none_or(|dir| std::fs::remove_dir_all(dir).is_ok()) {
         run.dir = None;
     }
-}
-
-/// Returns the features of a test that took effect.
-fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
-    let has_verdict = match report.verdict.outcome {
-        RunOutcome::Pass | RunOutcome::Violation => true,
-        // One fault without an effect does not undo what the others did.
-        RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
-        _ => false,
-    };
-    let effective = || report.faults.iter().filter(|fault| fault.effective);
-    let took_effect = |feature: &&TestFeature| match feature {
-        TestFeature::Workload(_) | TestFeature::Setting(_) => true,
-        TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
-        TestFeature::Trigger(_) | TestFeature::Assumes(Assumption::PowerFailures) => {
-            effective().any(|fault| fault.kind.group() == "kill")
-        }
-        TestFeature::Assumes(assumption) => effective().any(|fault| Assumption::of(fault.kind) == Some(*assumption)),
-    };
-    drawn
-        .features
-        .iter()
-        .filter(|_| has_verdict)
-        .filter(took_effect)
-        .cloned()
-        .collect()
 }

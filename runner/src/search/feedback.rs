@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
+use itertools::Itertools as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -64,7 +65,7 @@ impl TestOrder {
         for _ in 0..DRAWS_MAX {
             // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.
             let due = |case: &usize| {
-                (u64::from(self.turns[*case]) * 2 + 1) * 12 / u64::from(search.space.strategies[*case].weight)
+                (u64::from(self.turns[*case]) * 2 + 1) * 60 / u64::from(search.space.strategies[*case].weight)
             };
             let open = (0..self.seeds.len()).filter(|case| !self.seeds[*case].is_empty());
             let Some(case) = open.min_by_key(due) else { break };
@@ -93,15 +94,16 @@ impl TestOrder {
 struct FailureRisks {
     /// The features of every finished test.
     tests: Vec<BTreeSet<TestFeature>>,
-    /// For each failure, the number of its tests and the features that all of them have.
-    failures: BTreeMap<String, (u32, BTreeSet<TestFeature>)>,
+    /// For each failure and each feature, the number of tests with both, and the features that all of those have. One
+    /// failure can have several causes, and their tests may have nothing in common.
+    failures: BTreeMap<(String, TestFeature), (u32, BTreeSet<TestFeature>)>,
 }
 
 impl FailureRisks {
     fn add(&mut self, features: &BTreeSet<TestFeature>, failures: &[String]) {
         self.tests.push(features.clone());
-        for id in failures {
-            let (count, common) = self.failures.entry(id.clone()).or_insert_with(|| (0, features.clone()));
+        for key in failures.iter().cloned().cartesian_product(features.iter().cloned()) {
+            let (count, common) = self.failures.entry(key).or_insert_with(|| (0, features.clone()));
             *count += 1;
             common.retain(|feature| features.contains(feature));
         }
@@ -144,5 +146,17 @@ mod tests {
         risks.add(&faults("kill"), &[]);
         risks.add(&faults("kill"), &[]);
         assert!((risks.of(&faults("kill split")) - 0.5).abs() < 0.01);
+    }
+
+    #[test]
+    fn each_cause_of_a_failure_is_a_risk_of_its_own() {
+        let (mut risks, stale) = (FailureRisks::default(), ["stale-read".to_owned()]);
+        for _ in 0..2 {
+            risks.add(&faults("kill"), &stale);
+            risks.add(&faults("split"), &stale);
+            risks.add(&faults("pause"), &[]);
+        }
+        assert!(risks.of(&faults("kill")) > 0.99 && risks.of(&faults("split")) > 0.99);
+        assert!(risks.of(&faults("pause")) < 0.01);
     }
 }

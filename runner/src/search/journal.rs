@@ -2,7 +2,7 @@
 //!
 //! Lines are only appended, so the journals of several shards merge by concatenation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
@@ -38,6 +38,9 @@ pub(crate) struct TestEntry {
     pub failures: Vec<String>,
     /// The part of the budget that was used when it ended.
     pub elapsed_ms: u64,
+    /// The kinds of file operation that it was the first to see (false), or the first to crash a node at (true).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub crash_points: BTreeMap<String, bool>,
 }
 
 /// The smallest test so far that shows a failure. A later line about the same test replaces an earlier one.

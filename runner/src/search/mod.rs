@@ -4,14 +4,16 @@
 //! little time on the one that matters, and a write repairs what a pause in the writes would have exposed.
 //!
 //! A search is a campaign whose cases are strategies and whose seeds draw the tests. `space` finds out what the system
-//! allows, `draw` makes a test from a seed, `feedback` steers away from known failures, `reduce` makes them smaller,
-//! `execute` runs it all within the budget, and `journal` records what a campaign's files have no field for.
+//! allows, `draw` and `aim` make a test from a seed, `feedback` steers away from known failures, `reduce` makes them
+//! smaller, `execute` runs it all within the budget, and `journal` records what a campaign's files have no field for.
 
+mod aim;
 mod draw;
 mod execute;
 mod feedback;
 mod fingerprint;
 pub(crate) mod journal;
+mod observed;
 mod reduce;
 mod room;
 mod space;

@@ -23,6 +23,8 @@ const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
 pub(super) struct Reduction {
     pub smallest: SmallestTest,
     best: DrawnTest,
+    /// The triggers that repeat the scenario in which `best` failed; empty if it had no generated scenarios.
+    scenario: Vec<String>,
     /// The names of the simplifications that lost the failure.
     failed: BTreeSet<String>,
     running: Option<FollowUp>,
@@ -37,7 +39,7 @@ enum FollowUp {
 }
 
 impl Reduction {
-    pub fn new(failure: String, test: DrawnTest, run: FailingRun) -> Self {
+    pub fn new(failure: String, test: DrawnTest, run: FailingRun, scenario: Vec<String>) -> Self {
         Self {
             smallest: SmallestTest {
                 failure,
@@ -48,6 +50,7 @@ impl Reduction {
                 repeats: 0,
             },
             best: test,
+            scenario,
             failed: BTreeSet::new(),
             running: None,
             tests: 0,
@@ -66,7 +69,7 @@ impl Reduction {
         let candidates = if hurry {
             Vec::new()
         } else {
-            simplifications(&self.best.settings, space)
+            simplifications(&self.best.settings, &self.scenario, space)
         };
         for (name, settings) in candidates {
             if self.failed.contains(&name) {
@@ -85,9 +88,9 @@ impl Reduction {
         self.running.as_ref().map(|_| self.best.clone())
     }
 
-    /// Takes the result of the test in progress: its run if it showed the failure. Returns true if that run is now
-    /// the smallest.
-    pub fn finish(&mut self, test: DrawnTest, shown: Option<FailingRun>) -> bool {
+    /// Takes the result of the test in progress: its run if it showed the failure, and its last scenario. Returns true
+    /// if that run is now the smallest.
+    pub fn finish(&mut self, test: DrawnTest, shown: Option<FailingRun>, scenario: Vec<String>) -> bool {
         self.tests += 1;
         match (self.running.take(), shown) {
             (None | Some(FollowUp::Repetition), shown) => {
@@ -100,7 +103,7 @@ impl Reduction {
                 (smallest.run, smallest.tries, smallest.repeats) = (run, 0, 0);
                 smallest.features.clone_from(&test.features);
                 smallest.simplifications += 1;
-                self.best = test;
+                (self.best, self.scenario) = (test, scenario);
                 return true;
             }
         }
@@ -109,7 +112,7 @@ impl Reduction {
 }
 
 /// Returns every way to undo one draw, with a name. Those that say the most about the cause come first.
-fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String, TestSettings)> {
+fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchSpace) -> Vec<(String, TestSettings)> {
     let (config, base) = (&settings.config, &space.base);
     let mut all = Vec::new();
     let mut add = |name: &str, change: &dyn Fn(&mut TestSettings)| {
@@ -123,6 +126,12 @@ fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String,
         let faults = config.nemesis.iter().flat_map(|list| list.split(','));
         settings.config.nemesis = Some(fault_list(faults.filter(|other| *other != fault)));
     };
+    // Which crash points a test tries depends on the tests before it, so its command alone would try others.
+    if !scenario.is_empty() {
+        add(&scenario.join("\n"), &|settings| {
+            settings.config.trigger = scenario.to_vec()
+        });
+    }
     add("all faults", &|settings| {
         settings.config.nemesis = Some(fault_list(std::iter::empty::<&str>()));
         settings.config.trigger.clone_from(&base.trigger);
@@ -157,6 +166,7 @@ fn simplifications(settings: &TestSettings, space: &SearchSpace) -> Vec<(String,
     add("cluster", &|settings| {
         let config = &mut settings.config;
         (config.snapshot_count, config.snapshot_catchup_entries) = (base.snapshot_count, base.snapshot_catchup_entries);
+        (config.election_timeout, config.op_timeout) = (base.election_timeout, base.op_timeout);
         config.nodes = base.nodes;
     });
     add("schedule", &|settings| {

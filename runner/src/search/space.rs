@@ -36,8 +36,17 @@ pub(super) enum FaultChoice {
     Mixed,
     /// A trigger, with nothing beside it but maintenance.
     Trigger(&'static str),
+    /// One drawn trigger, which fires many times.
+    OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
     Fixed(String),
+}
+
+impl FaultChoice {
+    /// Returns true if the faults follow events or a sequence.
+    pub fn is_aimed(&self) -> bool {
+        matches!(self, Self::Trigger(_) | Self::OneTrigger) || matches!(self, Self::Fixed(list) if list != "none")
+    }
 }
 
 /// The choices of a search.
@@ -172,7 +181,7 @@ impl SearchSpace {
             let sequences = extensions.nemesis.sequences.keys().map(String::as_str);
             for name in sequences.chain(Script::ALL.map(Script::name)) {
                 if resolve(&|config| config.nemesis = Some(name.to_owned())).is_ok() {
-                    space.add(name, 1, FaultChoice::Fixed(name.to_owned()));
+                    space.add(name, 2, FaultChoice::Fixed(name.to_owned()));
                 }
             }
         }
@@ -203,7 +212,10 @@ impl SearchSpace {
                 self.add(group, weight, FaultChoice::Subset(faults));
             }
         }
-        for (trigger, weight, is_possible) in [("scenarios", 4, has_scenarios), ("crash-points", 3, has_triggers)] {
+        if has_triggers {
+            self.add("one-trigger", 5, FaultChoice::OneTrigger);
+        }
+        for (trigger, weight, is_possible) in [("scenarios", 3, has_scenarios), ("crash-points", 5, has_triggers)] {
             if is_possible {
                 self.add(trigger, weight, FaultChoice::Trigger(trigger));
             }

@@ -10,10 +10,14 @@ use tribunal_reports::campaign::Notes;
 
 use super::draw::TestFeature;
 use super::journal::{Entry, SmallestTest};
+use crate::coverage::Aspect;
 use crate::verdict::{counted, property};
 
 /// A search passes only if at least this share of its tests reached a verdict.
 const DECIDED_MIN: f64 = 0.5;
+
+/// Number of untried crash points that the result names.
+const NAMED_MAX: usize = 5;
 
 /// The journal of a search, summed up.
 #[derive(Default)]
@@ -22,6 +26,8 @@ pub(crate) struct SearchSummary {
     /// The number of tests in which each feature took effect.
     exercised: BTreeMap<TestFeature, usize>,
     smallest: BTreeMap<String, SmallestTest>,
+    /// The kinds of file operation, each with whether any test crashed a node at it.
+    crash_points: BTreeMap<String, bool>,
     /// The numbers of tests, and of those that were inconclusive or tested too little.
     tests: usize,
     undecided: usize,
@@ -38,7 +44,17 @@ impl SearchSummary {
             match entry {
                 Entry::Space(features) => summary.possible.extend(features),
                 Entry::Test(test) => {
+                    for (name, is_tried) in test.crash_points {
+                        *summary.crash_points.entry(name).or_default() |= is_tried;
+                    }
                     for feature in test.exercised {
+                        // There are too many drawn triggers to list them.
+                        let feature = match feature {
+                            TestFeature::Trigger(_) if !summary.possible.contains(&feature) => {
+                                TestFeature::Trigger("single events".to_owned())
+                            }
+                            feature => feature,
+                        };
                         *summary.exercised.entry(feature).or_default() += 1;
                     }
                 }
@@ -61,7 +77,15 @@ impl SearchSummary {
     /// often miss something, and the notes say what no test reached.
     pub fn count(&mut self, run: &mut CampaignRun) {
         self.tests += 1;
-        if matches!(run.outcome, RunOutcome::Inconclusive | RunOutcome::InsufficientCoverage) {
+        // No short test tries most crash points, and a drawn event may never occur. These count for the search as a whole.
+        let shared = [Aspect::CrashPoints.id(), Aspect::Triggers.id()];
+        run.properties
+            .retain(|property| !shared.contains(&property.id.as_str()));
+        let is_short =
+            |property: &Property| property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
+        if run.outcome == RunOutcome::Inconclusive
+            || run.outcome == RunOutcome::InsufficientCoverage && run.properties.iter().any(is_short)
+        {
             self.undecided += 1;
             self.last_undecided = Some(run.headline.clone());
         }
@@ -133,6 +157,12 @@ impl SearchSummary {
             .iter()
             .map(|(feature, tests)| (feature, format!(" ({tests})")));
         let mut tried = by_kind(tried);
+        let untried = self.crash_points.iter().filter(|(_, is_tried)| !**is_tried);
+        let untried = untried.map(|(name, _)| format!("`{name:.60}`")).collect_vec();
+        if let seen @ 1.. = self.crash_points.len() {
+            let count = seen - untried.len();
+            tried.push(format!("crash points: {count} of {seen} kinds of file operation"));
+        }
         if self.undecided > 0 {
             let undecided = counted(self.undecided, "test");
             tried.push(format!(
@@ -146,6 +176,13 @@ impl SearchSummary {
             .iter()
             .filter(|feature| !self.exercised.contains_key(feature));
         let mut missed = by_kind(missed.map(|feature| (feature, String::new())));
+        match untried.split_at_checked(NAMED_MAX) {
+            Some((named, more @ [_, ..])) => {
+                missed.push(format!("crash points: {} and {} more", named.join(", "), more.len()));
+            }
+            _ if untried.is_empty() => {}
+            _ => missed.push(format!("crash points: {}", untried.join(", "))),
+        }
         missed.extend(self.uncovered.values().flatten().cloned());
         notes.add_section("Never reached", missed);
         notes

@@ -178,15 +178,7 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec
     if triggers.iter().any(Trigger::is_search)
         && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
     {
-        let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
-        let earlier = record.firings.iter().filter(|firing| firing.time_ns <= found_ns);
-        let earlier = earlier.collect_vec();
-        let last_scenario = earlier.iter().rposition(|firing| !firing.in_recovery).unwrap_or(0);
-        let texts = |first: usize| earlier[first..].iter().filter_map(|firing| firing.trigger.as_deref());
-        for texts in [texts(last_scenario).collect_vec(), texts(0).unique().collect()]
-            .into_iter()
-            .dedup()
-        {
+        for texts in record.repeating(report).into_iter().dedup() {
             let tried: Vec<Trigger> = texts
                 .into_iter()
                 .filter_map(|text| Trigger::parse(text, &custom).ok())

@@ -210,6 +210,9 @@ class Handler(socketserver.StreamRequestHandler):
             body = json.loads(line)
             if body["type"] == "leader":
                 reply: Body = {"type": "leader_ok", "leader": leader or None}
+            elif body["type"] == "holds":
+                with changed:
+                    reply = {"type": "holds_ok", "value": [f"{index} {entry}" for index, entry in enumerate(log[: applied + 1])]}
             elif body["type"] in ("vote", "append"):
                 with changed:
                     reply = on_peer(body)

@@ -20,6 +20,7 @@ use tribunal_world_process::{Cluster, Harness};
 
 use self::engine::{TriggerConfig, TriggerEngine};
 use self::scenario::ScenarioLimits;
+pub(crate) use self::search::PointHistory;
 use self::syntax::{Event, Trigger, drawn_fault};
 use crate::RunError;
 use crate::backend::{ActiveRun, Leadership};
@@ -28,6 +29,9 @@ use crate::spec::RunSpec;
 
 /// Interval at which the cluster is checked for events.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
+
+/// Operations per second from which a node that is away for a few seconds has a large backlog.
+const HEAVY_RATE: f64 = 500.0;
 
 /// The triggers of a test.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +45,8 @@ pub(crate) struct TriggerSet {
     pub needs_disks: bool,
     /// The faults that generated scenarios may use, with their weights.
     pub scenario_faults: Vec<(FaultKind, u32)>,
+    /// The crash points that related runs have tried; `None` for a run that stands alone.
+    pub history: Option<PointHistory>,
 }
 
 impl TriggerSet {
@@ -124,6 +130,7 @@ impl RunningTriggers {
             faults: faults.filter(follows_kill).collect(),
             is_replicated: nodes.len() > 1 && searches.all(leaves_choice),
             may_kill_all,
+            has_heavy_load: spec.clients.rate >= HEAVY_RATE,
             may_hit_leader: spec.system.leadership != Leadership::Unknown && may_target(spec, &kill, &leader),
         };
         let config = TriggerConfig {
@@ -134,6 +141,7 @@ impl RunningTriggers {
             spares_leader: set.triggers.iter().map(spares_leader).collect(),
             nodes,
             scenarios,
+            history: set.history.clone().unwrap_or_default(),
             is_volatile: spec.disk().loses_unsynced_writes(),
             interval: spec.config.nemesis_interval,
             // An election takes up to two timeouts, and may have to be repeated after a split vote.
@@ -174,6 +182,6 @@ impl RunningTriggers {
     pub fn finish(self, dir: &Path) -> Result<(), RunError> {
         self.engine.close();
         let path = dir.join(record::FILE);
-        self.engine.record().save(&path).map_err(RunError::write(path))
+        self.engine.finish().save(&path).map_err(RunError::write(path))
     }
 }

@@ -28,7 +28,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(5);
 const OUT_OF_TURN: Duration = Duration::from_millis(600);
 
 /// One in so many crashes prefers a log line. File operations are exact, and more often matter.
-pub(super) const LOG_EVERY: u64 = 4;
+const LOG_EVERY: u64 = 4;
 
 /// The counts of one kind of point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub(crate) struct PointCounts {
 }
 
 impl PointCounts {
-    fn tried_when_healthy(&self) -> u64 {
+    pub(super) fn tried_when_healthy(&self) -> u64 {
         self.tried.saturating_sub(self.tried_in_recovery)
     }
 }
@@ -72,9 +72,16 @@ impl CrashPointCounts {
 
     /// Returns the log lines or the file operations that are not armed once the cluster has been healthy for `waited`,
     /// or `None` if none is armed. Points that have not been seen yet are armed first. `elapsed` is the time over which
-    /// the points were counted.
-    pub(super) fn unarmed(&self, of_logs: bool, waited: Duration, elapsed: Duration) -> Option<BTreeSet<String>> {
-        let crashes: u64 = self.0.values().map(PointCounts::tried_when_healthy).sum();
+    /// the points were counted, and `earlier` has the points of earlier runs with their numbers of tries.
+    pub(super) fn unarmed(
+        &self,
+        of_logs: bool,
+        waited: Duration,
+        elapsed: Duration,
+        earlier: &BTreeMap<String, u64>,
+    ) -> Option<BTreeSet<String>> {
+        let own = self.0.values().map(PointCounts::tried_when_healthy);
+        let crashes: u64 = own.chain(earlier.values().copied()).sum();
         let has_files = self.0.keys().any(|name| !is_log(name));
         let has_turn = of_logs == (crashes % LOG_EVERY == LOG_EVERY - 1 || !has_files);
         let class = self.0.iter().filter(|(name, _)| is_log(name) == of_logs);
@@ -83,8 +90,13 @@ impl CrashPointCounts {
             false => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
         };
         let (mut unarmed, mut delay) = (BTreeSet::new(), Duration::ZERO);
+        let unseen = earlier
+            .iter()
+            .filter(|(name, tries)| **tries > 0 && is_log(name) == of_logs && !self.0.contains_key(*name));
         let class = class
-            .map(|(name, point)| (priority(name, point), name, point.seen))
+            .map(|(name, point)| (name, *point))
+            .chain(unseen.map(|(name, _)| (name, PointCounts::default())))
+            .map(|(name, point)| (priority(name, &point, earlier), name, point.seen))
             .sorted()
             .collect_vec();
         for tier in class.chunk_by(|one, other| one.0 == other.0) {
@@ -105,9 +117,9 @@ impl CrashPointCounts {
 
 /// Returns the order in which points are tried on a healthy cluster. Of those that are about equally rare, renames and
 /// deletes come first.
-fn priority(name: &str, point: &PointCounts) -> (u64, u32, bool) {
+fn priority(name: &str, point: &PointCounts, earlier: &BTreeMap<String, u64>) -> (u64, u32, bool) {
     (
-        point.tried_when_healthy(),
+        point.tried_when_healthy() + earlier.get(name).copied().unwrap_or(0),
         point.seen.max(1).ilog2(),
         !is_destructive(name),
     )
@@ -132,7 +144,7 @@ mod tests {
     }
 
     fn armed(points: &CrashPointCounts, waited: Duration) -> Vec<&str> {
-        let unarmed = |name: &str| points.unarmed(is_log(name), waited, Duration::from_secs(20));
+        let unarmed = |name: &str| points.unarmed(is_log(name), waited, Duration::from_secs(20), &BTreeMap::new());
         let names = points.0.keys().map(String::as_str);
         names
             .filter(|name| unarmed(name).is_some_and(|unarmed| !unarmed.contains(*name)))
@@ -149,6 +161,14 @@ mod tests {
         assert_eq!(armed(&points, after(900)), ["rare"]);
         assert_eq!(armed(&points, after(1_050)), ["frequent", "rare"]);
         assert_eq!(armed(&points, after(2_000)), ["frequent", "rare", "tried"]);
+    }
+
+    #[test]
+    fn points_that_earlier_runs_have_tried_come_later() {
+        let points = points(&[("frequent", 900, 0, 0), ("rare", 10, 0, 0)]);
+        let earlier = ["rare", "unseen"].map(|name| (name.to_owned(), 1)).into();
+        let unarmed = points.unarmed(false, Duration::ZERO, Duration::from_secs(20), &earlier);
+        assert_eq!(unarmed, Some(earlier.into_keys().collect()));
     }
 
     #[test]

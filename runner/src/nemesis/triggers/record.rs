@@ -4,7 +4,7 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use tribunal_history::{NodeId, Outcome, Property, Record};
+use tribunal_history::{NodeId, Outcome, Property, Record, Report};
 use tribunal_reports::plural;
 
 use super::points::{CrashPointCounts, is_log};
@@ -71,6 +71,23 @@ pub(crate) fn properties(dir: &Path) -> Vec<Property> {
 }
 
 impl TriggerRecord {
+    /// Returns the kinds of file operation, each with whether a fault started at it.
+    pub(crate) fn file_points(&self) -> impl Iterator<Item = (&String, bool)> {
+        let files = self.points.0.iter().filter(|(name, _)| !is_log(name));
+        files.map(|(name, point)| (name, point.tried > 0))
+    }
+
+    /// Returns triggers that repeat the faults up to the first violation in `report`: those of the last scenario, and
+    /// all of them.
+    pub(crate) fn repeating(&self, report: &Report) -> [Vec<&str>; 2] {
+        let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
+        let earlier = self.firings.iter().filter(|firing| firing.time_ns <= found_ns);
+        let earlier = earlier.collect_vec();
+        let last_scenario = earlier.iter().rposition(|firing| !firing.in_recovery).unwrap_or(0);
+        let texts = |first: usize| earlier[first..].iter().filter_map(|firing| firing.trigger.as_deref());
+        [texts(last_scenario).collect(), texts(0).unique().collect()]
+    }
+
     /// Every trigger was requested, so each must fire.
     fn fired(&self) -> Property {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);

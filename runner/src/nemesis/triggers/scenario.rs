@@ -3,6 +3,7 @@
 //! Replicas hide what one node loses, so a single fault rarely shows a bug. A scenario takes away more of the
 //! cluster's redundancy with each step. It is generated from three parts: a setup that leaves the cluster fragile, a
 //! fault at an event of the recovery, and an ending that repeats that fault or makes the quorum depend on its victim.
+//! Some scenarios skip the second part, and take one node after another away.
 
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
@@ -20,6 +21,9 @@ pub(crate) const SCENARIO_FAULTS: [(FaultKind, u32); 4] = [
     (FaultKind::Pause, 1),
     (FaultKind::Restart, 1),
 ];
+
+/// Number of failover times for which a node is away if it has to fall far behind.
+const FAR_BEHIND: u32 = 3;
 
 /// The event that a step waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(super) struct ScenarioStep {
     pub target: Target,
     /// True if the fault lasts until the other nodes have moved on without its targets.
     pub is_long: bool,
+    /// The duration of a long fault, in multiples of the time that a failover takes.
+    pub failovers: u32,
     /// True if the clients pause while the step waits for its cue, so that no new write repairs the recovering nodes.
     pub pauses_load: bool,
 }
@@ -79,6 +85,8 @@ pub(super) struct ScenarioLimits {
     pub may_kill_all: bool,
     /// True if the leader is known, and faults may hit it.
     pub may_hit_leader: bool,
+    /// True if a node that falls behind gets a large backlog, which makes its catch-up worth interrupting.
+    pub has_heavy_load: bool,
 }
 
 impl ScenarioStep {
@@ -89,11 +97,12 @@ impl ScenarioStep {
 
 impl ScenarioLimits {
     pub fn generate(&self, rng: &mut impl Rng) -> Scenario {
+        let lag = if self.has_heavy_load { 18 } else { 5 };
         let setups = [
             (Setup::Crash, 1),
             (Setup::Outage, 3 * u32::from(self.may_spread())),
-            (Setup::Lag, 5 * u32::from(self.is_replicated)),
-            (Setup::NeededLag, 4 * u32::from(self.may_spread())),
+            (Setup::Lag, lag * u32::from(self.is_replicated)),
+            (Setup::NeededLag, 6 * u32::from(self.may_spread())),
             (
                 Setup::Election,
                 2 * u32::from(self.is_replicated && self.may_hit_leader),
@@ -107,6 +116,21 @@ impl ScenarioLimits {
             Setup::NeededLag => vec![kill(Target::Node, true), self.handover(rng)],
             Setup::Election => vec![kill(Target::Leader, false)],
         };
+        if setup == Setup::Lag && self.has_heavy_load && rng.random_bool(0.3) {
+            // The leader may then have discarded the entries that the node needs, and has to send a snapshot.
+            steps[0].failovers = FAR_BEHIND;
+        }
+        if setup == Setup::Outage && rng.random_bool(0.5) {
+            // The node of the crash point may have entries that no other has. The others go on without them.
+            let first = if rng.random_bool(0.5) {
+                Target::Node
+            } else {
+                Target::Other
+            };
+            steps.push(on_restart(first));
+            self.hand_over(&mut steps, 1.0, rng);
+            return Scenario { setup, steps };
+        }
         let mut interruption = self.interruption(setup, rng);
         interruption.pauses_load = !self.faults.is_empty() && rng.random_bool(0.3);
         steps.push(interruption);
@@ -116,9 +140,9 @@ impl ScenarioLimits {
             Cue::LeaderChange => interruption.is_kill() && !interruption.is_long,
             Cue::Point | Cue::Restart => !self.is_replicated || !interruption.is_long,
         };
-        if interruption.is_kill() && interruption.cue == Cue::Point && self.may_spread() && rng.random_bool(0.7) {
-            steps.push(self.handover(rng));
-        } else if can_repeat && rng.random_bool(if self.is_replicated { 0.7 } else { 0.2 }) {
+        if interruption.is_kill() && interruption.cue == Cue::Point && self.may_spread() && rng.random_bool(0.85) {
+            self.hand_over(&mut steps, 0.5, rng);
+        } else if can_repeat && rng.random_bool(if self.is_replicated { 0.85 } else { 0.2 }) {
             steps.resize(FAULTS_IN_A_ROW, interruption);
         }
         Scenario { setup, steps }
@@ -133,7 +157,8 @@ impl ScenarioLimits {
         let cues: &[_] = match setup {
             Setup::Crash | Setup::NeededLag => &[(Cue::Point, 1)],
             Setup::Outage => &[(Cue::Point, 2), (Cue::LeaderChange, u32::from(self.may_hit_leader))],
-            Setup::Lag => &[(Cue::Point, 1), (Cue::CatchUp, 1)],
+            Setup::Lag if self.has_heavy_load => &[(Cue::Point, 1), (Cue::CatchUp, 2)],
+            Setup::Lag => &[(Cue::Point, 4), (Cue::CatchUp, 1)],
             Setup::Election => &[(Cue::Point, 1), (Cue::LeaderChange, 3)],
         };
         let cue = weighted(rng, cues).unwrap_or(Cue::Point);
@@ -164,6 +189,14 @@ impl ScenarioLimits {
                 self.step(cue, target, is_long, rng)
             }
         }
+    }
+
+    /// Appends a handover. While the scenario has room, each one is followed by another with the given chance.
+    fn hand_over(&self, steps: &mut Vec<ScenarioStep>, chance: f64, rng: &mut impl Rng) {
+        while steps.len() + 1 < FAULTS_IN_A_ROW && rng.random_bool(chance) {
+            steps.push(on_restart(Target::Other));
+        }
+        steps.push(self.handover(rng));
     }
 
     /// Takes another node away as soon as the last victim restarts, so that the quorum needs the victim.
@@ -199,7 +232,16 @@ const fn kill(target: Target, is_long: bool) -> ScenarioStep {
         fault: None,
         target,
         is_long,
+        failovers: 1,
         pauses_load: false,
+    }
+}
+
+/// Returns a step that keeps a node down from the moment at which the last victim restarts.
+const fn on_restart(target: Target) -> ScenarioStep {
+    ScenarioStep {
+        cue: Cue::Restart,
+        ..kill(target, true)
     }
 }
 
@@ -228,6 +270,7 @@ mod tests {
             is_replicated: true,
             may_kill_all,
             may_hit_leader,
+            has_heavy_load: true,
         };
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         (0..2_000).map(|_| limits.generate(&mut rng).steps).collect()

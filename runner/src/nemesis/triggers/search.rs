@@ -1,33 +1,91 @@
 //! The search for crash points: which scenario comes next, and at which points it interrupts a recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use itertools::Itertools as _;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
 
-use super::points::{CrashPointCounts, LOG_EVERY, is_destructive, is_log};
+use super::points::{CrashPointCounts, is_destructive, is_log};
 use super::scenario::{Scenario, ScenarioLimits, ScenarioStep, Setup};
-
-/// In a recovery, the moment after a rename or a delete on a restarted node is tried this many times as often as another
-/// point.
-const PREFERENCE: u64 = 3;
 
 /// Number of log lines that are armed in a recovery. With more, only the banner of a starting node would be hit.
 const LOGS_ARMED: usize = 3;
 
+/// Number of points that the runs of a search remember together.
+const REMEMBERED_MAX: usize = 5_000;
+
+/// The classes of points that successive recoveries from one setup wait for.
+const ROUND: [PointClass; 6] = {
+    use PointClass::{Destructive, File, Log};
+    [Destructive, File, Destructive, File, Destructive, Log]
+};
+
 /// A point in a recovery: true if it is on a restarted node, and its name.
 pub(super) type RecoveryPoint = (bool, String);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PointClass {
+    /// The moment after a restarted node has renamed or deleted a file. There are few of these, and the old state is gone.
+    Destructive,
+    /// Any other file operation.
+    File,
+    Log,
+}
+
+impl PointClass {
+    fn of((is_restarted, name): &RecoveryPoint) -> Self {
+        match name {
+            name if is_log(name) => Self::Log,
+            name if *is_restarted && name.starts_with("after ") && is_destructive(name) => Self::Destructive,
+            _ => Self::File,
+        }
+    }
+}
+
+/// The crash points that have been tried. A short run reaches only a few, so the runs of `tribunal search` share one
+/// history, and each continues where the others have stopped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PointHistory(Arc<Mutex<Tries>>);
+
+#[derive(Debug, Default)]
+struct Tries {
+    /// For each known point, the number of times that it was tried on a healthy cluster.
+    when_healthy: BTreeMap<String, u64>,
+    /// Number of recoveries from each setup in which a point was awaited.
+    recoveries: BTreeMap<Setup, usize>,
+    /// How much each point has been used in the recoveries from each setup. The least used ones are armed.
+    turns: BTreeMap<(Setup, RecoveryPoint), u64>,
+}
+
+impl PointHistory {
+    fn lock(&self) -> MutexGuard<'_, Tries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the known points, with the number of times that each was tried on a healthy cluster.
+    pub(super) fn when_healthy(&self) -> BTreeMap<String, u64> {
+        self.lock().when_healthy.clone()
+    }
+
+    /// Adds the points of a run that has ended.
+    pub(super) fn add(&self, points: &CrashPointCounts) {
+        let known = &mut self.lock().when_healthy;
+        for (name, point) in &points.0 {
+            if known.len() < REMEMBERED_MAX || known.contains_key(name) {
+                *known.entry(name.clone()).or_default() += point.tried_when_healthy();
+            }
+        }
+    }
+}
 
 /// The state of the search.
 #[derive(Debug)]
 pub(super) struct CrashPointSearch {
     limits: ScenarioLimits,
     scenario: Scenario,
-    /// Number of recoveries from each setup in which a point was awaited.
-    recoveries: BTreeMap<Setup, u64>,
-    /// Number of times that each point was tried, or awaited in vain, in the recoveries from each setup.
-    turns: BTreeMap<(Setup, RecoveryPoint), u64>,
+    history: PointHistory,
     awaited: Option<AwaitedPoints>,
 }
 
@@ -36,16 +94,15 @@ pub(super) struct CrashPointSearch {
 struct AwaitedPoints {
     of_logs: bool,
     armed: BTreeSet<RecoveryPoint>,
-    known: Vec<String>,
+    known: BTreeSet<String>,
 }
 
 impl CrashPointSearch {
-    pub fn new(limits: ScenarioLimits, rng: &mut impl Rng) -> Self {
+    pub fn new(limits: ScenarioLimits, history: PointHistory, rng: &mut impl Rng) -> Self {
         Self {
             scenario: limits.generate(rng),
             limits,
-            recoveries: BTreeMap::new(),
-            turns: BTreeMap::new(),
+            history,
             awaited: None,
         }
     }
@@ -57,37 +114,41 @@ impl CrashPointSearch {
 
     /// Moves on to the next scenario.
     pub fn advance(&mut self, rng: &mut impl Rng) {
-        // Points that did not occur make way for others.
+        // Waiting for points that do not occur wastes a scenario, so each such wait doubles the time until the next one.
         for place in self.awaited.take().into_iter().flat_map(|awaited| awaited.armed) {
-            self.count_turn(place);
+            self.count_turn(place, |turns| turns.saturating_mul(2).saturating_add(2));
         }
         self.scenario = self.limits.generate(rng);
     }
 
     /// Chooses the points at which to interrupt a recovery, unless they have been chosen. On nodes that have not
-    /// restarted, only points that were seen at most `rare` times count: the others occur before the recovery has begun.
+    /// restarted, only points that this run has seen at most `rare` times count: the others occur before the recovery
+    /// has begun.
     pub fn await_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
         if self.awaited.is_some() {
             return;
         }
-        let setup = self.scenario.setup;
-        let recoveries = self.recoveries.entry(setup).or_default();
-        *recoveries += 1;
-        let of_logs = recoveries.is_multiple_of(LOG_EVERY) || points.0.keys().all(|name| is_log(name));
-        let class = points.0.iter().filter(|(name, _)| is_log(name) == of_logs);
-        let elsewhere = class.clone().filter(|(_, point)| point.seen <= rare);
-        let places = class.clone().map(|(name, _)| (true, name.clone()));
+        let (setup, history) = (self.scenario.setup, &mut *self.history.lock());
+        let known: BTreeSet<String> = points.0.keys().chain(history.when_healthy.keys()).cloned().collect();
+        let elsewhere = points.0.iter().filter(|(_, point)| point.seen <= rare);
+        let places = known.iter().map(|name| (true, name.clone()));
         let places = places.chain(elsewhere.map(|(name, _)| (false, name.clone())));
-        let cheapest = places.min_set_by_key(|place| {
-            let turns = self.turns.get(&(setup, place.clone())).copied().unwrap_or(0);
-            let is_preferred = place.0 && place.1.starts_with("after ") && is_destructive(&place.1);
-            (turns + 1) * if is_preferred { 1 } else { PREFERENCE }
-        });
-        let count = if of_logs { LOGS_ARMED } else { cheapest.len() };
+        let places = places.collect_vec();
+
+        let recoveries = history.recoveries.entry(setup).or_default();
+        let upcoming = ROUND.into_iter().cycle().skip(*recoveries % ROUND.len());
+        let exists = |class: &PointClass| places.iter().any(|place| PointClass::of(place) == *class);
+        let class = upcoming.take(ROUND.len()).find(exists).unwrap_or(PointClass::Log);
+        *recoveries += 1;
+
+        let places = places.into_iter().filter(|place| PointClass::of(place) == class);
+        let least_used = places.min_set_by_key(|place| history.turns.get(&(setup, place.clone())).copied());
+        let of_logs = class == PointClass::Log;
+        let count = if of_logs { LOGS_ARMED } else { least_used.len() };
         self.awaited = Some(AwaitedPoints {
             of_logs,
-            armed: cheapest.into_iter().sample(rng, count).into_iter().collect(),
-            known: class.map(|(name, _)| name.clone()).collect(),
+            armed: least_used.into_iter().sample(rng, count).into_iter().collect(),
+            known: known.into_iter().filter(|name| is_log(name) == of_logs).collect(),
         });
     }
 
@@ -102,11 +163,13 @@ impl CrashPointSearch {
     /// Notes that a crash at this place has interrupted the recovery.
     pub fn tried(&mut self, place: RecoveryPoint) {
         self.awaited = None;
-        self.count_turn(place);
+        self.count_turn(place, |turns| turns.saturating_add(1));
     }
 
-    fn count_turn(&mut self, place: RecoveryPoint) {
-        *self.turns.entry((self.scenario.setup, place)).or_default() += 1;
+    fn count_turn(&self, place: RecoveryPoint, change: impl Fn(u64) -> u64) {
+        let mut history = self.history.lock();
+        let turns = history.turns.entry((self.scenario.setup, place)).or_default();
+        *turns = change(*turns);
     }
 }
 
@@ -118,30 +181,49 @@ mod tests {
     use super::super::points::PointCounts;
     use super::*;
 
-    #[test]
-    fn recoveries_try_renames_first_and_every_point_in_the_end() {
-        // A recovery passes the first three points in this order, and never the others.
-        let passed = ["before write a", "after rename a", "after rename b"];
-        let names = passed.iter().chain(&["after delete never", "on log-kind never"]);
+    /// The points that a recovery passes, in this order.
+    const PASSED: [&str; 4] = ["before write a", "after rename a", "after rename b", "after sync a"];
+
+    fn points(names: &[&str]) -> CrashPointCounts {
         let point = PointCounts {
             seen: 1,
             ..PointCounts::default()
         };
-        let points = CrashPointCounts(names.map(|name| ((*name).to_owned(), point)).collect());
+        CrashPointCounts(names.iter().map(|name| ((*name).to_owned(), point)).collect())
+    }
+
+    /// Runs one scenario in a run that has seen these points, and returns the point that interrupts its recovery.
+    fn recover(history: &PointHistory, seen: &CrashPointCounts) -> Option<&'static str> {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut search = CrashPointSearch::new(ScenarioLimits::default(), &mut rng);
-        let mut recover = || {
-            search.await_points(&points, 0, &mut rng);
-            let unarmed = search.unarmed(false, true);
-            let hit = unarmed.and_then(|unarmed| passed.into_iter().find(|name| !unarmed.contains(*name)));
-            if let Some(name) = hit {
-                search.tried((true, name.to_owned()));
-            }
-            search.advance(&mut rng);
-            hit
-        };
-        let hits: Vec<_> = (0..12).filter_map(|_| recover()).collect();
-        assert_eq!(hits[..2], ["after rename a", "after rename b"]);
-        assert!(hits.contains(&"before write a"), "{hits:?}");
+        let mut search = CrashPointSearch::new(ScenarioLimits::default(), history.clone(), &mut rng);
+        search.await_points(seen, 0, &mut rng);
+        let unarmed = search.unarmed(false, true);
+        let hit = unarmed.and_then(|unarmed| PASSED.into_iter().find(|name| !unarmed.contains(*name)));
+        if let Some(name) = hit {
+            search.tried((true, name.to_owned()));
+        }
+        search.advance(&mut rng);
+        hit
+    }
+
+    #[test]
+    fn a_run_continues_with_the_points_that_earlier_runs_have_seen_and_not_tried() {
+        let history = PointHistory::default();
+        history.add(&points(&PASSED));
+        let hits = [(); 4].map(|()| recover(&history, &points(&[])).expect("a hit"));
+        assert_eq!(
+            hits,
+            ["after rename a", "before write a", "after rename b", "after sync a"]
+        );
+    }
+
+    #[test]
+    fn a_point_that_no_recovery_passes_is_awaited_less_and_less() {
+        let (history, seen) = (
+            PointHistory::default(),
+            points(&[&PASSED[..], &["after delete never"]].concat()),
+        );
+        let misses = |count: usize| (0..count).filter(|_| recover(&history, &seen).is_none()).count();
+        assert_eq!([misses(60), misses(60)], [4, 1]);
     }
 }

@@ -1,6 +1,7 @@
 """Manages the stream of client.py: `admin.py HOST:PORT create HISTORY|step-down|purge|holds`."""
 
 import json
+import os
 import socket
 import sys
 from typing import Any
@@ -45,7 +46,11 @@ greeting = json.loads(server.readline().removeprefix(b"INFO"))
 inbox = f"{greeting['server_id']}.{greeting['client_id']}"
 send(f'CONNECT {{"verbose":false}}\r\nSUB admin.{inbox} 1\r\n')
 if action == "create":
-    request("CREATE", name=STREAM, subjects=["t.*"], num_replicas=3, max_msgs_per_subject=int(arguments[0]))
+    try:
+        request("CREATE", name=STREAM, subjects=["t.*"], num_replicas=3, max_msgs_per_subject=int(arguments[0]))
+    except TimeoutError:
+        # JetStream drops requests while it elects a leader. Tribunal's time limit for `setup` ends these attempts.
+        os.execv(sys.executable, [sys.executable, *sys.argv])
 elif action == "step-down":
     request("LEADER.STEPDOWN")
 else:

@@ -44,7 +44,7 @@ impl EngineState {
             duration = if is_kill && !step.is_long {
                 SHORT_CRASH
             } else {
-                self.config.failover
+                self.config.failover * step.failovers
             };
         }
         concrete.duration = trigger.duration.or(Some(duration));

@@ -20,7 +20,7 @@ use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 use super::points::LOG_PREFIX;
 use super::record::{TriggerCount, TriggerRecord};
 use super::scenario::{Cue, FAULTS_IN_A_ROW, ScenarioLimits};
-use super::search::CrashPointSearch;
+use super::search::{CrashPointSearch, PointHistory};
 use super::sensors::{EventDetector, Observation};
 use super::syntax::{Event, Target, Trigger};
 use crate::bursts::LoadControl;
@@ -66,6 +66,7 @@ pub(super) struct TriggerConfig {
     /// For each trigger, whether its fault must avoid the leader.
     pub spares_leader: Vec<bool>,
     pub scenarios: ScenarioLimits,
+    pub history: PointHistory,
     /// False if the disks only observe, and a kill must lose nothing.
     pub is_volatile: bool,
     /// Time between the recovery from a trigger's fault and its next one.
@@ -90,6 +91,8 @@ struct EngineState {
     span: Option<(Duration, Duration)>,
     phase: ClusterHealth,
     search: CrashPointSearch,
+    /// The crash points of earlier runs, with their numbers of tries on a healthy cluster.
+    earlier: BTreeMap<String, u64>,
     /// The node that has the head start at crash points.
     favored: Option<NodeId>,
     /// The trigger that fired last.
@@ -186,7 +189,8 @@ impl TriggerEngine {
         };
         let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
         Self(Mutex::new(EngineState {
-            search: CrashPointSearch::new(config.scenarios.clone(), &mut rng),
+            search: CrashPointSearch::new(config.scenarios.clone(), config.history.clone(), &mut rng),
+            earlier: config.history.when_healthy(),
             favored: config.nodes.choose(&mut rng).copied(),
             rng,
             config,
@@ -241,10 +245,11 @@ impl TriggerEngine {
         }
     }
 
-    /// Returns what has happened so far.
-    pub fn record(&self) -> TriggerRecord {
+    /// Adds the crash points to the history, and returns what has happened.
+    pub fn finish(&self) -> TriggerRecord {
         let mut state = self.lock();
         state.read_points();
+        state.config.history.add(&state.record.points);
         state.record.clone()
     }
 }
@@ -335,7 +340,7 @@ impl EngineState {
     /// Returns the log lines or the file operations that are not armed as crash points, or `None` if none is armed.
     fn unarmed(&self, of_logs: bool, moment: RecoveryState) -> Option<BTreeSet<String>> {
         match moment {
-            RecoveryState::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now()),
+            RecoveryState::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now(), &self.earlier),
             RecoveryState::Recovery { is_restarted } => self.search.unarmed(of_logs, is_restarted),
         }
     }
@@ -452,7 +457,7 @@ impl EngineState {
         };
         let next = self.search.step(episode.fired.len());
         if episode.is_open(self.config.scenarios.may_kill_all) && next.is_some_and(|step| step.cue == Cue::Point) {
-            let rare = ok / 50 + 3 * self.record.firings.len() as u64;
+            let rare = ok / 20 + 3 * self.record.firings.len() as u64;
             self.search.await_points(&self.record.points, rare, &mut self.rng);
         }
         let is_ready = |node: &NodeId| self.observer.running(*node).is_some_and(|running| running.is_ready);
