@@ -1,4 +1,4 @@
-//! `tribunal search` on a replicated toy. `.ci/evidence/search-toys` searches for the toy's other bugs, which takes longer.
+//! `tribunal search` on a replicated toy. `.ci/steps/62-search` searches for the toy's planted bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::fs;

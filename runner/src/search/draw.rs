@@ -61,19 +61,20 @@ impl SearchSpace {
         let mut config = self.base.with_seed(seed);
         config.name.clone_from(&self.strategies[case].name);
         (config.fail_fast, config.no_sensitivity) = (true, true);
-        // Workloads take turns, so that a short search reaches each of them.
-        let turn = (seed / self.shards + case as u64) % self.workloads.len() as u64;
+        // The choices that matter most take turns, so that a short search reaches each of them.
+        let round = seed / self.shards;
+        let turn = (round + case as u64) % self.workloads.len() as u64;
         let choice = &self.strategies[case].faults;
         // The first workload is the system's usual one. Aimed faults are too rare to be spread over all workloads.
         let is_aimed = choice.is_aimed() && rng.random_bool(0.4);
         config.workload = Some(self.workloads[if is_aimed { 0 } else { turn as usize }].clone());
-        self.draw_faults(&mut config, choice, rng);
+        self.draw_faults(&mut config, choice, round, rng);
         self.draw_load(&mut config, choice, rng);
         let options = self.draw_cluster(&mut config, choice, rng);
         TestSettings { config, options }
     }
 
-    fn draw_faults(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) {
+    fn draw_faults(&self, config: &mut RunConfig, choice: &FaultChoice, round: u64, rng: &mut ChaCha8Rng) {
         let mut faults: Vec<String> = match choice {
             FaultChoice::Subset(faults) => {
                 let count = pick(rng, &[1, 1, 1, 2, 3]);
@@ -95,7 +96,7 @@ impl SearchSpace {
                 Vec::new()
             }
             FaultChoice::OneTrigger => {
-                let aimed = aim::draw(&self.faults, self.knows_leader, rng);
+                let aimed = aim::draw(&self.faults, self.knows_leader, round, rng);
                 config.trigger = vec![aimed.trigger];
                 let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
                 config.nemesis_interval.get_or_insert(Duration::from_millis(interval));
@@ -133,7 +134,7 @@ impl SearchSpace {
         config.time_limit.get_or_insert(Duration::from_secs(seconds));
         let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
         if self.varies_disk {
-            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.7);
+            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.85);
             let needs_volatile = faults.iter().any(|name| needs_volatile_disk(name));
             let disk = if is_volatile || needs_volatile {
                 DiskMode::Volatile
@@ -149,7 +150,8 @@ impl SearchSpace {
         let (many, fast) = if self.uses_etcd_api { (8, 1_000.0) } else { (3, 600.0) };
         let mut keys = pick(rng, &[Some(1), Some(3), None, None, Some(100)]);
         let mut per_node = pick(rng, &[Some(1), None, None, Some(many)]);
-        let mut rate = pick(rng, &[Some(40.0), None, None, Some(600.0)]);
+        // Requests cost most of the CPU time, so low rates leave room for more clusters.
+        let mut rate = pick(rng, &[Some(40.0), Some(40.0), Some(100.0), None, Some(600.0)]);
         let mut read_share = pick(rng, &[None, None, Some(0.2), Some(0.8)]);
         // Recoveries have two extremes that independent draws would hardly ever combine.
         match rng.random_range(0..10) {

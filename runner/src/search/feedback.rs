@@ -16,7 +16,7 @@ use crate::campaigns::cases::runs;
 const DRAWS_MAX: usize = 200;
 
 /// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
-const SKIP_MAX: f64 = 0.9;
+const SKIP_MAX: f64 = 0.97;
 
 /// Chooses the next test.
 pub(super) struct TestOrder {
@@ -71,19 +71,15 @@ impl TestOrder {
             let Some(case) = open.min_by_key(due) else { break };
             let Some(seed) = self.seeds[case].pop() else { break };
             match search.space.resolve(case, adjust(search.space.draw(case, seed))) {
+                Ok(drawn) if self.rng.random_bool(self.risks.of(&drawn.features) * SKIP_MAX) => last = Ok(drawn),
                 Ok(drawn) => {
                     self.turns[case] += 1;
-                    if !self.rng.random_bool(self.risks.of(&drawn.features) * SKIP_MAX) {
-                        return Ok(drawn);
-                    }
-                    last = Ok(drawn);
+                    return Ok(drawn);
                 }
-                Err(error) => {
-                    // An invalid draw costs a turn only sometimes, so a strategy without valid tests blocks no other.
-                    self.turns[case] += u32::from(self.rng.random_bool(0.2));
-                    last = last.or(Err(error));
-                }
+                Err(error) => last = last.or(Err(error)),
             }
+            // The strategy draws again, since its other tests may be fine. If it has none, it must not block the others.
+            self.turns[case] += u32::from(self.rng.random_bool(0.1));
         }
         last
     }

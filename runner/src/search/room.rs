@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(2);
 
 /// Share of the CPU time that must be idle. Nodes need a reserve for their restarts and elections.
-const IDLE_MIN: f64 = 0.4;
+const IDLE_MIN: f64 = 0.3;
 
 /// Memory that must be available, in KiB.
 const MEMORY_MIN_KIB: u64 = 2 << 20;
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_limit_follows_the_idle_time_one_test_at_a_time() {
         assert_eq!(adjusted(3, 3, 0.9), 4);
-        assert_eq!(adjusted(4, 4, 0.3), 4);
+        assert_eq!(adjusted(4, 4, 0.2), 4);
         assert_eq!(adjusted(4, 4, 0.0), 3);
         assert_eq!(adjusted(3, 4, 0.0), 3);
         assert_eq!(adjusted(1, 1, 0.0), 1);

@@ -100,7 +100,7 @@ def execute(body: Body) -> Body:
         return error(20)
     if body["type"] == "read":
         return {"type": "read_ok", "value": state[key]}
-    if body["type"] == "cas" and state[key] != body["from"]:
+    if body["type"] == "cas" and state[key] != body["from"] and "has_matched" not in body:
         return error(22)
     state[key] = body["to" if body["type"] == "cas" else "value"]
     return {"type": body["type"] + "_ok"}
@@ -159,6 +159,8 @@ def on_client(body: Body) -> Body:
         if leader == name and body["type"] == "read" and bug == "local-reads":
             return execute(body)
         if leader == name:
+            if bug == "early-compare" and body["type"] == "cas" and state.get(str(body["key"])) == body["from"]:
+                body["has_matched"] = True
             index, own = len(log), term
             store(index, [{"term": term, "body": body}])
             count_acknowledgements()
