@@ -377,7 +377,11 @@ impl Difference {
         let progress = |kv: &Option<&KeyValue>| match kv {
             None => "absent".to_owned(),
             Some(kv) if is_same_value(&held) => format!("at mod_revision {}", kv.mod_revision),
-            Some(kv) => String::from_utf8_lossy(&kv.value).into_owned(),
+            // `--value-bytes` pads values with spaces.
+            Some(kv) => match String::from_utf8_lossy(&kv.value).trim_end() {
+                "" => "empty".to_owned(),
+                value => value.to_owned(),
+            },
         };
         format!(
             "{key} is {}",
@@ -444,6 +448,8 @@ mod tests {
             contents(7, &[("k1", "new")]),
         ]);
         assert_eq!(found.sentence(), "k1 is absent on n1, but new on n2 and n3");
+        let found = difference(["", "47    ", "47    "].map(|value| contents(7, &[("k1", value)])));
+        assert_eq!(found.sentence(), "k1 is empty on n1, but 47 on n2 and n3");
         let found = difference([contents(6, &[]), contents(7, &[]), contents(7, &[])]);
         let expected =
             "the members have applied the same log, but n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
