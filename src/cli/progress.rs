@@ -13,6 +13,7 @@ use super::follow::sentence;
 use super::output;
 use tribunal_runner::recorder::Counts;
 use tribunal_runner::threads::lock;
+use tribunal_runner::verdict::counted;
 use tribunal_runner::{Progress, Stage};
 
 /// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.
@@ -51,20 +52,21 @@ fn bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
 pub struct ManyRuns {
     bar: Option<ProgressBar>,
     lines: Throttle,
-    /// The number of all runs, as far as it is limited, and their name.
-    of: String,
+    total: Option<u64>,
+    noun: &'static str,
     failing: AtomicUsize,
 }
 
 impl ManyRuns {
-    /// Creates a display for `total` runs, which are called `runs`. Their number is none if it is unlimited.
-    pub fn new(total: Option<u64>, runs: &str) -> Self {
-        let of = total.map_or_else(|| format!(" {runs}"), |total| format!(" of {total} {runs}"));
+    /// Creates a display for `total` runs, each of which is called a `noun`. Their number is none if it is unlimited.
+    pub fn new(total: Option<u64>, noun: &'static str) -> Self {
+        let of = total.map_or_else(|| format!(" {noun}s"), |total| format!(" of {total} {noun}s"));
         let bar = bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
         Self {
             bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_secs(1))),
             lines: Throttle::default(),
-            of,
+            total,
+            noun,
             failing: AtomicUsize::new(0),
         }
     }
@@ -82,7 +84,11 @@ impl ManyRuns {
             bar.set_position(done);
             bar.set_message(counts.to_owned());
         } else if self.lines.is_due(elapsed) {
-            status!("  {:>5.0} s  {done}{}, {counts}", elapsed.as_secs_f64(), self.of);
+            let done = match self.total {
+                Some(total) => format!("{done} of {total} {}s", self.noun),
+                None => counted(done as usize, self.noun),
+            };
+            status!("  {:>5.0} s  {done}, {counts}", elapsed.as_secs_f64());
         }
     }
 }

@@ -84,7 +84,7 @@ pub fn run(args: CampaignArgs) -> Exit {
         plan.block,
     );
     let interrupted = interrupt::flag()?;
-    let shown = ManyRuns::new(Some(pending as u64), "runs");
+    let shown = ManyRuns::new(Some(pending as u64), "run");
     let (began, failing) = (Instant::now(), AtomicU64::new(0));
     let counts = campaign.run(&mut results, &interrupted, &|run, counts| {
         if !matches!(run.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage) {

@@ -72,7 +72,7 @@ pub fn run(args: SearchArgs) -> Exit {
     let path = results.path().display().to_string();
     let (budget, seed) = (humantime::format_duration(args.budget), search.plan().block);
     status!("searching for {budget} with seed {seed}; results go to {path}");
-    let (interrupted, shown, began) = (interrupt::flag()?, ManyRuns::new(None, "tests"), Instant::now());
+    let (interrupted, shown, began) = (interrupt::flag()?, ManyRuns::new(None, "test"), Instant::now());
     search.run(&mut results, &interrupted, &|event| match event {
         SearchEvent::NewFailure(failure) => {
             let seconds = began.elapsed().as_secs();

@@ -178,7 +178,7 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     let interrupted = interrupt::flag()?;
     say_if_slow("simulating");
     status!("starting at seed {first}, {} at a time", sweep.jobs);
-    let (began, shown) = (Instant::now(), ManyRuns::new(total, "seeds"));
+    let (began, shown) = (Instant::now(), ManyRuns::new(total, "seed"));
     let summary = sweep.run(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.failing(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.counts(began.elapsed(), sums.seeds, &summary::progress(sums, began.elapsed())),
