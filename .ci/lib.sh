@@ -21,6 +21,11 @@ expect() {
   }
 }
 
+# cases COUNT: prints COUNT with TRIBUNAL_THOROUGH=1, and otherwise a quarter of it.
+cases() {
+  if [ "${TRIBUNAL_THOROUGH:-}" = 1 ]; then echo "$1"; else echo $(($1 / 4)); fi
+}
+
 # property ID VERDICT: the report in $scratch/out (from --json) says so.
 property() {
   grep -oE "\"id\":\"$1\",\"title\":\"[^\"]*\",\"class\":\"[a-z]*\",\"verdict\":\"$2\"" "$scratch/out" >/dev/null ||

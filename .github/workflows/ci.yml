@@ -22,6 +22,7 @@ jobs:
     env:
       # Knossos' histories are not part of this repository.
       TRIBUNAL_WAIVE: histories
+      TRIBUNAL_THOROUGH: 1
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95

@@ -1,5 +1,4 @@
-//! Engines and online checkers are compared with trying every order of many small histories: a hundred thousand of each
-//! kind in an optimised build.
+//! Engines and online checkers are compared with trying every order of many small histories.
 
 #[path = "../support/numbered.rs"]
 mod numbered;

@@ -48,7 +48,7 @@ fn lines(events: &[Event]) -> String {
 #[test]
 fn what_the_model_allows_is_never_accused() {
     let (mut draw, mut open) = (Draw::new(1), 0);
-    let rounds = rounds(100_000);
+    let rounds = crate::small::rounds();
     for round in 0..rounds {
         let shape = shape(&mut draw, None);
         let (events, _) = requests(&shape);

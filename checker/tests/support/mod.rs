@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Cause, CauseCode, Completion, Event, Invocation, NodeId, ProcessId, Seq, Value};
 
-/// Returns the number of random cases to try: `all` with `TRIBUNAL_THOROUGH=1`, as in CI, and otherwise a quarter.
+/// Returns the number of random cases to try: `all` with `TRIBUNAL_THOROUGH=1` and otherwise a quarter.
 pub fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
     let is_thorough = std::env::var("TRIBUNAL_THOROUGH").is_ok_and(|value| value == "1");
     if is_thorough { all } else { all / T::from(4) }

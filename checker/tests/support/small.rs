@@ -87,12 +87,13 @@ pub fn small_of<S: Spec>(
     entries
 }
 
-/// Returns the number of histories to try: a hundred thousand in an optimised build, fewer in others, or the number in
-/// `TRIBUNAL_DIFFERENTIAL`.
+/// Returns the number of histories to try: 25,000 in an optimised build, four times as many with
+/// `TRIBUNAL_THOROUGH=1`, fewer in a debug build, or the number in `TRIBUNAL_DIFFERENTIAL`.
 pub fn rounds() -> u64 {
     match std::env::var("TRIBUNAL_DIFFERENTIAL") {
         Ok(rounds) => rounds.parse().expect("TRIBUNAL_DIFFERENTIAL is a number of histories"),
         Err(_) if cfg!(debug_assertions) => 2_000,
-        Err(_) => 100_000,
+        Err(_) if std::env::var("TRIBUNAL_THOROUGH").is_ok_and(|value| value == "1") => 100_000,
+        Err(_) => 25_000,
     }
 }
