@@ -4,6 +4,7 @@ import json
 import os
 import socket
 import sys
+import time
 from typing import Any
 
 STREAM = "T"
@@ -48,8 +49,13 @@ send(f'CONNECT {{"verbose":false}}\r\nSUB admin.{inbox} 1\r\n')
 if action == "create":
     try:
         request("CREATE", name=STREAM, subjects=["t.*"], num_replicas=3, max_msgs_per_subject=int(arguments[0]))
-    except TimeoutError:
-        # JetStream drops requests while it elects a leader. Tribunal's time limit for `setup` ends these attempts.
+    except (TimeoutError, SystemExit) as error:
+        # JetStream drops requests while it elects a leader, and a new leader does not know its peers yet.
+        # Tribunal's time limit for `setup` ends these attempts.
+        if isinstance(error, SystemExit) and "no suitable peers" not in str(error):
+            raise
+        print(error, file=sys.stderr, flush=True)
+        time.sleep(0.2)
         os.execv(sys.executable, [sys.executable, *sys.argv])
 elif action == "step-down":
     request("LEADER.STEPDOWN")
