@@ -171,7 +171,7 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
     let (mut legal, mut illegal, mut windows) = (0, 0, 0);
     for round in 0..rounds() / 20 {
         let odds = Odds {
-            lies: [5, 20][draw.below(2) as usize],
+            lies: [10, 30][draw.below(2) as usize],
             indeterminate: [10, 30][draw.below(2) as usize],
             erased: 0,
         };
