@@ -106,21 +106,21 @@ const REAL_WORLD: &[&str] = &[
     "worlds/process/src/",
     "worlds/maelstrom/src/",
     "src/cli/",
-    "runner/src/bench.rs",
-    "runner/src/campaigns/execute.rs",
-    "runner/src/crash/",
-    "runner/src/doctor/",
-    "runner/src/explore/",
-    "runner/src/files.rs",
-    "runner/src/holdings.rs",
-    "runner/src/extensions/",
-    "runner/src/quorum/",
-    "runner/src/search/",
-    "runner/src/shrink/processes.rs",
-    "runner/src/sweep/",
-    "runner/src/threads.rs",
-    "runner/src/model/process.rs",
-    "runner/src/user_program.rs",
+    "runner/src/commands/bench.rs",
+    "runner/src/commands/campaigns/execute.rs",
+    "runner/src/commands/crash/",
+    "runner/src/commands/doctor/",
+    "runner/src/commands/explore/",
+    "runner/src/backend/files.rs",
+    "runner/src/checks/replica_dumps.rs",
+    "runner/src/config/extensions/",
+    "runner/src/commands/quorum/",
+    "runner/src/commands/search/",
+    "runner/src/commands/shrink/processes.rs",
+    "runner/src/commands/sweep/",
+    "runner/src/support/threads.rs",
+    "runner/src/config/model/process.rs",
+    "runner/src/support/user_program.rs",
     "checker/src/budget.rs",
     "benches/",
     "tests/",
@@ -346,8 +346,6 @@ fn uses_compat(line: &str) -> bool {
         .any(|start| line.starts_with(start));
     let mut words = line.split(|c: char| !c.is_alphanumeric());
     let imports_old_type = is_runners && words.any(|word| ["Plan", "Settings", "Defendant"].contains(&word));
-    // `crate::planted` is not `crate::plan`.
-    let line = line.replace("::planted", "");
     !line.starts_with("pub use ") && (imports_old_type || paths.split_whitespace().any(|path| line.contains(path)))
 }
 
@@ -355,8 +353,8 @@ fn uses_compat(line: &str) -> bool {
 fn only_the_backends_know_which_one_a_run_has() {
     // These commands start a cluster without a run, or list what each world has.
     let without_a_run = [
-        "runner/src/doctor/",
-        "runner/src/quorum/",
+        "runner/src/commands/doctor/",
+        "runner/src/commands/quorum/",
         "src/cli/init",
         "src/cli/list.rs",
     ];
@@ -364,7 +362,7 @@ fn only_the_backends_know_which_one_a_run_has() {
     let exempt = [
         "runner/src/backend/",
         "runner/src/compat/",
-        "runner/src/extensions/mod.rs",
+        "runner/src/config/extensions/mod.rs",
     ];
     for (path, lines) in runner_code() {
         if !exempt.iter().chain(&without_a_run).any(|part| path.starts_with(part)) {
@@ -387,6 +385,56 @@ fn nothing_uses_what_is_kept_for_earlier_releases() {
     }
     assert!(uses_compat("use crate::compat::plan::Plan;") && uses_compat("use crate::{Plan, Test};"));
     assert!(!uses_compat("pub use crate::compat::run;") && !uses_compat("use tribunal_nemesis::Plan;"));
+}
+
+/// The directories of `runner/src`, from the bottom up. Each may use only those before it.
+const RUNNER_LAYERS: [&str; 8] = [
+    "support",
+    "verdict",
+    "config",
+    "checks",
+    "output",
+    "execution",
+    "backend",
+    "commands",
+];
+
+/// Returns true if a line of the file at `path` uses a higher layer of the runner, or could hide that it does.
+fn breaks_the_layers(path: &str, line: &str) -> bool {
+    let is_its_layer = |layer: &&str| path.starts_with(&format!("runner/src/{layer}/"));
+    let Some(layer) = RUNNER_LAYERS.iter().position(is_its_layer) else {
+        return false;
+    };
+
+    // The root of the crate re-exports items of every layer.
+    let depth = path.split('/').count() - 2 - usize::from(path.ends_with("/mod.rs"));
+    let reaches_the_root = line.contains(&"super::".repeat(depth));
+
+    let is_allowed = |rest: &str| {
+        let first = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
+        first.is_some_and(|first| RUNNER_LAYERS[..=layer].contains(&first))
+    };
+    let is_released_path = line.starts_with("pub use crate::compat::");
+    reaches_the_root || !is_released_path && !line.split("crate::").skip(1).all(is_allowed)
+}
+
+#[test]
+fn runner_layers_use_only_lower_ones() {
+    for (path, lines) in runner_code() {
+        let Some(inside) = path.strip_prefix("runner/src/") else {
+            continue;
+        };
+        let top = inside.split('/').next().expect("a name");
+        let is_api = ["lib.rs", "builder.rs", "compat"].contains(&top);
+        assert!(is_api || RUNNER_LAYERS.contains(&top), "{path} is in no layer");
+
+        let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
+        assert_eq!(product.find(|line| breaks_the_layers(&path, line)), None, "{path}");
+    }
+
+    let breaks = |line| breaks_the_layers("runner/src/checks/load.rs", line);
+    assert!(breaks("use crate::backend::Test;") && breaks("use crate::Test;") && breaks("use super::super::Test;"));
+    assert!(!breaks("use crate::config::Check;") && !breaks("use super::agreement;"));
 }
 
 /// If the tests of a crate are one binary, a file that is not a module of it would never run.

@@ -7,12 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
+use tribunal_reports::shell_word;
+use tribunal_workload::definition::Workload;
 use tribunal_world_process::helper;
 
-use crate::resolve::Selection;
-use crate::threads::on_own_thread;
-use crate::{Check, ClientFactory, Fault, Registry, RunConfig, Test, Workload};
-use tribunal_reports::shell_word;
+use crate::backend::Test;
+use crate::config::resolve::Selection;
+use crate::config::{Check, ClientFactory, Fault, Registry, RunConfig};
+use crate::support::threads::on_own_thread;
 
 /// The environment variable that sets the seed of tests that have none.
 const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
@@ -159,7 +161,7 @@ impl Test {
     /// # Errors
     /// Returns an error if the run directory cannot be written. Every other failure is in the report.
     pub fn run(&self) -> anyhow::Result<TestResult> {
-        let (report, dir) = on_own_thread(|| self.backend.driver().run_quietly(self))??;
+        let (report, dir) = on_own_thread(|| self.run_quietly())??;
         Ok(TestResult { report, dir })
     }
 }

@@ -13,21 +13,26 @@ use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Report};
 use tribunal_reports::{function_counts, plural, shell_word};
+use tribunal_workload::definition::Protocol;
 use tribunal_workload::maelstrom::MaelstromWorkload;
 use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, journal, schedule};
 
-use super::{
-    ActiveRun, Capabilities, DiskModel, Driver, Leadership, ReplicaComparison, SystemTraits, command_on, directory_name,
-};
-use crate::phases::Phases;
-use crate::program::program;
-use crate::resolve::Selection;
-use crate::run::unless_stopped;
-use crate::settings::draw_seed;
-use crate::settings::maelstrom::MaelstromSettings;
-use crate::spec::RunSpec;
-use crate::verdict::{Observations, coverage, grouped, property, troubles};
-use crate::{Backend, Check, CheckResult, History, Protocol, Registry, RunConfig, RunError, Stage, Test};
+use super::{Driver, command_on, directory_name};
+use crate::backend::run::unless_stopped;
+use crate::backend::{Backend, Test};
+use crate::checks::observations::{Observations, troubles};
+use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
+use crate::config::resolve::Selection;
+use crate::config::settings::draw_seed;
+use crate::config::settings::maelstrom::MaelstromSettings;
+use crate::config::spec::RunSpec;
+use crate::config::{Check, CheckResult, History, Registry, RunConfig};
+use crate::execution::phases::Phases;
+use crate::execution::{ActiveRun, Stage};
+use crate::output::RunError;
+use crate::support::grouped;
+use crate::support::program::program;
+use crate::verdict::{coverage, property};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
 const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);

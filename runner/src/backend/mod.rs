@@ -2,39 +2,35 @@
 //!
 //! Each backend describes itself with [`Capabilities`], and implements [`Driver`] for the steps of a run that differ.
 
-mod capabilities;
+pub(crate) mod files;
 mod maelstrom;
+mod preflight;
 pub(crate) mod process;
+mod report;
+pub mod run;
 mod servers;
 #[cfg(feature = "bundled")]
 pub(crate) mod simulation;
+mod test;
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::path::Path;
 
 use futures_util::future::LocalBoxFuture;
-use tribunal_checker::Consistency;
 use tribunal_history::{Property, Report, Schedule};
 use tribunal_reports::shell_word;
-use tribunal_world_process::logs::LogFeed;
-use tribunal_world_process::{ClusterConfig, System, ToolEnv};
+use tribunal_world_process::{ClusterConfig, System};
 
-pub(crate) use self::capabilities::{
-    Capabilities, Defaults, DiskModel, Feature, Leadership, Probe, ReplicaComparison, SystemTraits,
-};
-use crate::built_in::ActiveClient;
-use crate::extensions::Extensions;
-use crate::load::MachineLoad;
-use crate::narrow::MinimalRepro;
-use crate::outcome::ExitPolicy;
-use crate::program::program;
-use crate::recorder::Recorder;
-use crate::run_dir::RunDir;
-use crate::settings::values::WorldName;
-use crate::spec::RunSpec;
-use crate::verdict::Observations;
-use crate::{Progress, Quiet, Registry, RunConfig, RunError, Test, block_on};
+pub use self::test::Test;
+use crate::checks::agreement::MinimalRepro;
+use crate::checks::observations::Observations;
+use crate::config::capabilities::{Capabilities, SystemTraits};
+use crate::config::extensions::Extensions;
+use crate::config::settings::values::WorldName;
+use crate::config::spec::RunSpec;
+use crate::config::{Registry, RunConfig};
+use crate::execution::ActiveRun;
+use crate::output::RunError;
+use crate::support::program::program;
 
 /// The place where the cluster runs.
 #[derive(Clone, Debug)]
@@ -114,12 +110,6 @@ pub(crate) trait Driver {
     /// Finds out what the backend can do for this request on this machine.
     fn probe(&self, config: &RunConfig, seed: u64) -> anyhow::Result<Capabilities>;
 
-    /// Runs a test to its end on the calling thread, without showing its progress.
-    fn run_quietly(&self, test: &Test) -> anyhow::Result<(Report, PathBuf)> {
-        let policy = ExitPolicy::default();
-        block_on(test.run_processes(&policy, &Quiet, Box::pin(std::future::pending())))
-    }
-
     /// Writes the files that must be in the run directory before the cluster starts.
     fn prepare(&self, _spec: &RunSpec, _dir: &Path, _schedule: &Schedule) -> Result<(), RunError> {
         Ok(())
@@ -152,43 +142,6 @@ pub(crate) trait Driver {
     /// Adds the backend's own files to the directory of a finished run.
     fn attach(&self, _spec: &RunSpec, _dir: &Path, _report: &Report, _seen: &Observations) -> Result<(), RunError> {
         Ok(())
-    }
-}
-
-/// A run in real time, from the creation of its directory to its checks.
-#[derive(Clone, Copy)]
-pub(crate) struct ActiveRun<'a> {
-    pub spec: &'a RunSpec,
-    pub env: &'a ToolEnv,
-    pub dir: &'a RunDir,
-    pub schedule: &'a Schedule,
-    pub recorder: &'a Recorder,
-    pub logs: &'a LogFeed,
-    pub load: &'a MachineLoad,
-    pub built_in: Option<&'a ActiveClient>,
-    /// Ends the run early when set.
-    pub stop: &'a Arc<AtomicBool>,
-    pub progress: &'a dyn Progress,
-}
-
-impl ActiveRun<'_> {
-    /// Returns the model to check, as far as it is known; `None` for the strongest one.
-    pub fn consistency(&self) -> Option<Consistency> {
-        let own = self.spec.checks.options.consistency;
-        own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
-    }
-
-    /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
-    pub fn refined_spec(&self) -> RunSpec {
-        let mut spec = self.spec.clone();
-        spec.checks.options.consistency = self.consistency();
-        if let Some(setup) = self.built_in.and_then(|active| active.client.setup()) {
-            for functions in spec.system.functions.values_mut() {
-                functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
-            }
-            spec.system.key_rotation = Some(Default::default());
-        }
-        spec
     }
 }
 

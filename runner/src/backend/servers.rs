@@ -15,17 +15,17 @@ use tribunal_workload::FaultyClient;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Harness, MessageClient, ToolEnv};
 
-use super::{
-    ActiveRun, Capabilities, DiskModel, Driver, Feature, Leadership, SystemTraits, command_on, directory_name,
-};
-use crate::built_in::ClientChoice;
-use crate::extensions::Extensions;
-use crate::phases::Phases;
-use crate::settings::values::WorldName;
-use crate::spec::RunSpec;
-use crate::threads::on_own_thread;
-use crate::verdict::Observations;
-use crate::{Registry, RunConfig, Stage, block_on};
+use super::{Driver, command_on, directory_name};
+use crate::checks::observations::Observations;
+use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, SystemTraits};
+use crate::config::client::ClientChoice;
+use crate::config::extensions::Extensions;
+use crate::config::settings::values::WorldName;
+use crate::config::spec::RunSpec;
+use crate::config::{Registry, RunConfig};
+use crate::execution::phases::Phases;
+use crate::execution::{ActiveRun, Stage};
+use crate::support::threads::{block_on, on_own_thread};
 
 const NO_FAULTS: &str = "Tribunal cannot inject faults into a server that --url names; describe it in a system file";
 

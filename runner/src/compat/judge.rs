@@ -7,11 +7,13 @@ use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
-use crate::availability::WriteTimeline;
-use crate::load::MachineLoad;
-use crate::outcome::ExitPolicy;
+use crate::backend::Test;
+use crate::checks::availability::WriteTimeline;
+use crate::checks::load::MachineLoad;
+use crate::checks::observations::CheckedHistory;
+use crate::config::CheckResult;
+use crate::verdict::outcome::ExitPolicy;
 pub use crate::verdict::*;
-use crate::{CheckResult, Test, sensitivity};
 
 /// A recorded history with its counts and its verdict.
 pub struct Recording<'a> {

@@ -15,10 +15,11 @@ use tribunal_world_process::{Snapshots, System, SystemFile};
 pub use self::SystemUnderTest as Defendant;
 use crate::backend::process::shortens_logs;
 pub use crate::backend::simulation::Simulated;
-use crate::client::SystemClient;
-use crate::extensions::Extensions;
-use crate::spec::{CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, RunRecord, RunSpec};
-use crate::{Backend, Registry, RunConfig, Test};
+use crate::backend::{Backend, Test};
+use crate::config::client::SystemClient;
+use crate::config::extensions::Extensions;
+use crate::config::spec::{CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, RunRecord, RunSpec};
+use crate::config::{Registry, RunConfig};
 
 /// The plan of a run: all settings that decide what it does. It converts into a [`Test`].
 #[derive(Clone, Debug)]
@@ -169,7 +170,11 @@ impl From<&Plan> for Test {
             requested: ExplicitRequests::default(),
             unavailable: Vec::new(),
         };
-        Self { backend, spec }
+        Self {
+            backend,
+            spec,
+            crash_points: None,
+        }
     }
 }
 

@@ -13,21 +13,24 @@ use tribunal_world::{TaskLost, World};
 use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, WorldError};
 
-use crate::backend::ActiveRun;
-use crate::bursts::LoadControl;
-use crate::evidence::{self, Snapshots};
-use crate::fault::RegistryTarget;
-use crate::holdings::NodeDumps;
-use crate::load::{CpuWaits, SAMPLE_INTERVAL};
-use crate::narrow::{self, MinimalRepro};
-use crate::nemesis::triggers::RunningTriggers;
-use crate::phases::Phases;
-use crate::run::{unless_stopped, within};
-use crate::spec::RunSpec;
-use crate::start_notices::with_notices;
-use crate::threads::blocking;
-use crate::verdict::Observations;
-use crate::{BoxClient, ClientContext, Node, Stage, nanos};
+use crate::backend::process::bisect_divergence as narrow;
+use crate::backend::process::start_notices::with_notices;
+use crate::backend::run::{unless_stopped, within};
+use crate::checks::agreement::MinimalRepro;
+use crate::checks::evidence;
+use crate::checks::evidence::Snapshots;
+use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
+use crate::checks::observations::Observations;
+use crate::checks::replica_dumps::NodeDumps;
+use crate::config::spec::RunSpec;
+use crate::config::{BoxClient, ClientContext, Node};
+use crate::execution::bursts::LoadControl;
+use crate::execution::fault_target::RegistryTarget;
+use crate::execution::phases::Phases;
+use crate::execution::triggers::RunningTriggers;
+use crate::execution::{ActiveRun, Stage};
+use crate::support::nanos;
+use crate::support::threads::blocking;
 
 /// Does everything between the start and the end of the cluster.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {

@@ -6,8 +6,8 @@ use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::ssh::Survey;
 use tribunal_world_process::{NetworkMode, System, compose, helper, try_own_disks};
 
-use crate::RunConfig;
-use crate::backend::Probe;
+use crate::config::RunConfig;
+use crate::config::capabilities::Probe;
 
 /// The limits that the hosts of a system put on a run.
 pub(super) struct Hosts {

@@ -1,7 +1,10 @@
 //! Systems whose nodes are real processes: the bundled store, etcd, and those that a system file describes.
 
+pub mod bisect_divergence;
 mod cluster;
 mod hosts;
+pub mod reproduce;
+pub(crate) mod start_notices;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,6 +14,7 @@ use futures_util::future::LocalBoxFuture;
 use tribunal_history::file::replace;
 use tribunal_history::{AnomalyClass, FaultKind, NodeId, Property, Report, Schedule};
 use tribunal_reports::shell_word;
+use tribunal_workload::definition::Protocol;
 use tribunal_world_process::cluster::SingleNode;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
@@ -19,17 +23,17 @@ use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, Syste
 
 #[cfg(feature = "bundled")]
 pub(crate) use self::cluster::shortens_logs;
-use super::{
-    ActiveRun, Capabilities, DiskModel, Driver, Feature, Leadership, ReplicaComparison, SystemTraits, command_on,
-    directory_name,
-};
-use crate::built_in::ClientChoice;
-use crate::extensions::Extensions;
-use crate::narrow::MinimalRepro;
-use crate::settings::values::PerNode;
-use crate::spec::RunSpec;
-use crate::verdict::Observations;
-use crate::{Protocol, Registry, RunConfig, RunError, reproduce};
+use super::{Driver, command_on, directory_name};
+use crate::checks::agreement::MinimalRepro;
+use crate::checks::observations::Observations;
+use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, ReplicaComparison, SystemTraits};
+use crate::config::client::ClientChoice;
+use crate::config::extensions::Extensions;
+use crate::config::settings::values::PerNode;
+use crate::config::spec::RunSpec;
+use crate::config::{Registry, RunConfig};
+use crate::execution::ActiveRun;
+use crate::output::RunError;
 
 /// The faults that every store must tolerate, and that need nothing but its processes and their links.
 const BASIC_FAULTS: [FaultKind; 6] = [
@@ -45,7 +49,7 @@ const BASIC_FAULTS: [FaultKind; 6] = [
 pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
     let disk = config.disk.as_deref().unwrap_or(DiskMode::Volatile.name());
     let system = System::parse(config.system(), disk, &config.defect)?;
-    crate::planted::check_names(&config.defect)?;
+    crate::config::planted::check_names(&config.defect)?;
     Ok(system)
 }
 

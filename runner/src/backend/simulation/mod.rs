@@ -4,29 +4,27 @@ pub mod record;
 pub mod run;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
-use tribunal_history::{Environment, FaultKind, Property, Record as _, Report, Schedule};
+use tribunal_history::{Environment, FaultKind, Property, Record as _, Schedule};
 use tribunal_nemesis::{Plan, draw, together};
 use tribunal_store::defect::{Defect, Defects};
 use tribunal_store::points;
 use tribunal_world_process::System;
 use tribunal_world_simulation::{ABILITIES, swarm};
 
-use super::{
-    ActiveRun, Capabilities, Defaults, DiskModel, Driver, Feature, NO_TRIGGERS, ReplicaComparison, SystemTraits,
-    command_on,
-};
-use crate::outcome::ExitPolicy;
-use crate::settings::values::PerNode;
-use crate::spec::RunSpec;
-use crate::verdict::Observations;
-use crate::{Quiet, RunConfig, RunError, Test};
+use super::{Driver, NO_TRIGGERS, command_on};
+use crate::checks::observations::Observations;
+use crate::config::RunConfig;
+use crate::config::capabilities::{Capabilities, Defaults, DiskModel, Feature, ReplicaComparison, SystemTraits};
+use crate::config::settings::values::PerNode;
+use crate::config::spec::RunSpec;
+use crate::execution::ActiveRun;
+use crate::output::RunError;
 
 /// The features that a simulation lacks, each with the error for requesting it.
 const MISSING_FEATURES: [(Feature, &str); 8] = [
@@ -142,11 +140,6 @@ impl Driver for Simulated {
         })
     }
 
-    fn run_quietly(&self, test: &Test) -> anyhow::Result<(Report, PathBuf)> {
-        let (report, dir, _) = run::run_test(test, &ExitPolicy::default(), &Quiet, &AtomicBool::new(false), false)?;
-        Ok((report, dir))
-    }
-
     fn prepare(&self, spec: &RunSpec, dir: &Path, schedule: &Schedule) -> Result<(), RunError> {
         let path = dir.join(record::PLAN_FILE);
         let saved = self.record(spec, schedule).map_or(Ok(()), |record| record.save(&path));
@@ -182,7 +175,7 @@ fn draw_schedule(spec: &RunSpec) -> Schedule {
         interval: spec.config.nemesis_interval.or(Some(mix.interval)),
         points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
         rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
-        ..crate::schedule::plan(spec)
+        ..crate::config::nemesis::schedule::plan(spec)
     });
     match spec.nemesis.kinds.contains(&FaultKind::Compact) {
         true => together([faults, swarm::upkeep(spec.seed, spec.time_limit)]),

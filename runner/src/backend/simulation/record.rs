@@ -13,11 +13,11 @@ use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
 use super::Simulated;
-use crate::backend::Driver as _;
+use crate::backend::{Backend, Driver as _, Test};
 #[doc(hidden)]
 pub use crate::compat::record::*;
-use crate::spec::RunSpec;
-use crate::{Backend, Registry, RunConfig, Test};
+use crate::config::spec::RunSpec;
+use crate::config::{Registry, RunConfig};
 
 /// Name of the record's file in a run directory.
 pub const PLAN_FILE: &str = "simulation.json";
@@ -51,7 +51,11 @@ impl Test {
         spec.checks.history = vec![registry.checks().get(workload.specification())?];
         spec.system = simulated.traits();
         let backend = Backend::Simulation(Box::new(simulated));
-        Ok(Self { backend, spec })
+        Ok(Self {
+            backend,
+            spec,
+            crash_points: None,
+        })
     }
 
     /// Makes the test write its run directory into `runs_dir/name`.
@@ -185,7 +189,7 @@ pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
              `{tribunal} rerun {name} --repeat 10`, or check its history again with `{tribunal} check \
              {name}`",
             manifest.system_version,
-            tribunal = crate::program::program()
+            tribunal = crate::support::program::program()
         );
     }
     Ok(saved?)

@@ -12,17 +12,20 @@ use std::time::Duration;
 use tribunal_env::Env as _;
 use tribunal_history::{Event, Phase, Record as _, Report, Schedule, TraceSummary};
 use tribunal_simulation::{FindingKind, Host, Settings, SimClock, Simulation, StopReason};
+use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 
 use super::record;
+use crate::backend::{Backend, Test, files};
+use crate::checks::load::MachineLoad;
+use crate::checks::observations::{CheckedHistory, FaultyCode, Observations};
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
-use crate::load::MachineLoad;
-use crate::outcome::ExitPolicy;
-use crate::phases::Phases;
-use crate::recorder::{ClosedRecording, Recorder};
-use crate::verdict::{CheckedHistory, FaultyCode, Observations};
-use crate::{Backend, Progress, Quiet, RunError, Stage, Test, files, nanos};
-use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
+use crate::execution::phases::Phases;
+use crate::execution::recorder::{ClosedRecording, Recorder};
+use crate::execution::{Progress, Quiet, Stage};
+use crate::output::RunError;
+use crate::support::nanos;
+use crate::verdict::outcome::ExitPolicy;
 
 /// Virtual time between updates of the display and checks for Ctrl-C.
 const SLICE: Duration = Duration::from_secs(1);

@@ -1,0 +1,202 @@
+//! The files of a run, in any world: the settings at its beginning, the history and the report at its end.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tribunal_checker::Judgement;
+use tribunal_history::file::replace;
+use tribunal_history::jsonl::{self, ReadError, Reader};
+use tribunal_history::report::{FunctionCounts, RunOutcome};
+use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_world_process::{own_executable, sha256_file};
+
+use crate::backend::Test;
+use crate::checks::availability::WriteTimeline;
+use crate::checks::load::MachineLoad;
+use crate::checks::observations::{CheckedHistory, Observations};
+use crate::checks::streamed;
+use crate::checks::streamed::{EVENTS_HELD_MAX, StreamingResult};
+use crate::config::spec::CheckSpec;
+use crate::execution::recorder::{ClosedRecording, Recorder};
+use crate::execution::{Progress, Stage, triggers};
+use crate::output::run_dir::RunDir;
+use crate::output::{RunError, write_report};
+use crate::verdict::outcome::ExitPolicy;
+
+/// Creates the run directory, and saves the settings and the schedule before anything is started.
+pub(crate) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
+    let spec = &test.spec;
+    let dir = RunDir::create(
+        &spec.config.runs_dir,
+        &spec.config.name,
+        &spec.record.started,
+        spec.seed,
+    )?;
+    let schedule = test.schedule();
+    let manifest = Manifest {
+        argv: spec.record.argv.clone(),
+        config: spec.record.flags.clone(),
+        seed: spec.seed,
+        started: spec.record.started.clone(),
+        tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
+        tribunal_sha256: String::new(),
+        system: ["system", "url"]
+            .iter()
+            .find_map(|flag| spec.record.flags.get(*flag).cloned())
+            .unwrap_or_default(),
+        system_version: spec.system.title.clone(),
+        system_sha256: None,
+        host: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
+    };
+    let path = dir.path().join("run.json");
+    manifest.save(&path).map_err(RunError::write(&path))?;
+    let digests = PendingDigests::begin(manifest, spec.system.program.as_deref(), path);
+    let path = dir.path().join("schedule.json");
+    schedule.save(&path).map_err(RunError::write(path))?;
+    test.backend.driver().prepare(spec, dir.path(), &schedule)?;
+    Ok((dir, schedule, digests))
+}
+
+/// Records the wall-clock time at which the run's clock started, for lining the run up with logs from elsewhere.
+pub(crate) fn write_origin(dir: &RunDir, elapsed: Duration) -> Result<(), RunError> {
+    let origin = format!("{:.6}\n", jiff::Timestamp::now() - elapsed);
+    let path = dir.path().join(tribunal_reports::ORIGIN_FILE);
+    replace(&path, origin.as_bytes()).map_err(RunError::write(path))
+}
+
+/// Computes the digests of the programs for the manifest. That takes a second or two, so it happens during the run.
+pub(crate) struct PendingDigests(JoinHandle<io::Result<()>>, PathBuf);
+
+impl PendingDigests {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the run may have no runtime, and nothing in it depends on this"
+    )]
+    fn begin(mut manifest: Manifest, system: Option<&Path>, path: PathBuf) -> Self {
+        let (system, file) = (system.map(Path::to_owned), path.clone());
+        let take = move || {
+            let own = own_executable();
+            // A program can be executable and not readable; then it has no digest.
+            manifest.tribunal_sha256 = sha256_file(&own).unwrap_or_default();
+            manifest.system_sha256 = match system {
+                Some(system) if system == own => Some(manifest.tribunal_sha256.clone()),
+                system => system.and_then(|system| sha256_file(&system).ok()),
+            };
+            manifest.save(&file)
+        };
+        Self(std::thread::spawn(take), path)
+    }
+
+    /// Waits until the manifest is written.
+    pub fn end(self) -> Result<(), RunError> {
+        let Self(taking, path) = self;
+        let taken = taking.join();
+        taken
+            .unwrap_or_else(|_| Err(io::Error::other("the thread that computes the digests panicked")))
+            .map_err(RunError::write(path))
+    }
+}
+
+/// Checks the recorded history and writes the report.
+pub(crate) fn end(
+    test: &Test,
+    dir: &RunDir,
+    schedule: &Schedule,
+    recorder: &Recorder,
+    (seen, load): (&Observations, &MachineLoad),
+    policy: &ExitPolicy,
+    progress: &dyn Progress,
+) -> Result<Report, RunError> {
+    let spec = &test.spec;
+    progress.stage(Stage::Check);
+    recorder.phase(Phase::End);
+    let history = dir.path().join("history.jsonl");
+    let closed = recorder.close().map_err(RunError::write(&history))?;
+    let unreadable = |error| RunError::write(&history)(io::Error::other::<ReadError>(error));
+    // A long history takes seconds to compress and to read.
+    let (read, compressed) = std::thread::scope(|scope| {
+        let compressing = scope.spawn(|| jsonl::compress(&history));
+        (read(&spec.checks, closed), compressing.join())
+    });
+    let (events, streamed) = read.map_err(unreadable)?;
+    let mut checked = match streamed {
+        Some((counts, judgement, writes)) => CheckedHistory {
+            events: &events,
+            writes,
+            counts,
+            results: vec![judgement.into()],
+        },
+        None => CheckedHistory::of(spec, &events),
+    };
+    checked.results.extend(spec.checks.extensions.inspect_nodes(dir.path()));
+    let of_triggers = triggers::record::properties(dir.path());
+    checked.results.extend(of_triggers.into_iter().map(Into::into));
+
+    progress.stage(Stage::Report);
+    compressed
+        .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
+        .and_then(|_| std::fs::remove_file(&history))
+        .map_err(RunError::write(&history))?;
+    let mut report = test.report(dir.path(), schedule, checked, seen, load, policy);
+    if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
+        remove_data(dir);
+    }
+    write_panics(dir, seen)?;
+    test.backend.driver().attach(spec, dir.path(), &report, seen)?;
+    write_report(&mut report, dir, &events, &[])?;
+    Ok(report)
+}
+
+/// The counts of operations, the verdict and the times of writes for a history that was checked while it was read.
+type StreamedCheck = (Vec<FunctionCounts>, Judgement, WriteTimeline);
+
+/// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
+/// returned, with the counts and the verdict of the operations.
+fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
+    let (path, count) = match closed {
+        ClosedRecording::Memory(events) => return Ok((events, None)),
+        ClosedRecording::File { path, count } => (path, count),
+    };
+    if let Some(specification) = checks.specification()
+        && checks.history.len() == 1
+        && count > EVENTS_HELD_MAX
+    {
+        let mut reader = Reader::open(&path)?;
+        let mut writes = WriteTimeline::default();
+        let events = std::iter::from_fn(|| reader.next_event().transpose());
+        let events = events.inspect(|event| event.iter().for_each(|event| writes.add(event)));
+        let followed = streamed::check(specification, checks.options.consistency, events)?;
+        if let StreamingResult::Holds(streamed) = followed {
+            return Ok((
+                streamed.marks,
+                Some((streamed.counted.functions, streamed.judgement, writes)),
+            ));
+        }
+    }
+    Ok((jsonl::read(&path)?, None))
+}
+
+/// Writes the backtraces of the panics, if there were any.
+fn write_panics(dir: &RunDir, seen: &Observations) -> Result<(), RunError> {
+    let found = seen.faulty_code.as_deref().unwrap_or_default();
+    if found.is_empty() {
+        return Ok(());
+    }
+    let texts: Vec<String> = found
+        .iter()
+        .map(|code| format!("{}\n{}\n", code.title, code.backtrace.as_deref().unwrap_or_default()))
+        .collect();
+    let path = dir.path().join("panics.txt");
+    replace(&path, texts.join("\n").as_bytes()).map_err(RunError::write(path))
+}
+
+/// Removes the data of the nodes after a pass. Data that cannot be removed stays, and the report lists it.
+fn remove_data(dir: &RunDir) {
+    for name in dir.files() {
+        if name.ends_with("/data/") {
+            let _ = std::fs::remove_dir_all(dir.path().join(name));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! One run in real time: start, the phases, the checks, the report.
+//!
+//! A run always ends in the same way, also after a failed start or Ctrl-C: faults are undone, every child process is
+//! stopped, and the recorded history is checked and reported.
+
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tribunal_checker::Consistency;
+use tribunal_env::{AsyncRuntime as _, Clock as _, Env as _};
+use tribunal_history::Report;
+use tribunal_world_process::logs::LogCapture;
+use tribunal_world_process::{Harness, LOG_FILE, ToolEnv, ToolRuntime};
+
+use crate::backend::{Test, files};
+use crate::checks::liveness::{STALL_MAX, describe_stall};
+use crate::checks::load::MachineLoad;
+#[cfg(feature = "bundled")]
+#[doc(hidden)]
+pub use crate::compat::run;
+use crate::config::spec::{OptionalRequest, RunSpec};
+use crate::execution::built_in_client::ActiveClient;
+use crate::execution::fail_fast::PeriodicCheck;
+use crate::execution::recorder::Recorder;
+use crate::execution::{ActiveRun, Progress};
+use crate::output::RunError;
+use crate::verdict::outcome::ExitPolicy;
+
+/// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
+const TICK: Duration = Duration::from_millis(100);
+
+pub(crate) async fn run_test(
+    test: &Test,
+    policy: &ExitPolicy,
+    progress: &dyn Progress,
+    interrupt: BoxFuture<'static, ()>,
+) -> Result<(Report, PathBuf), RunError> {
+    let (spec, driver) = (&test.spec, test.backend.driver());
+    let (dir, schedule, digests) = files::begin(test)?;
+    let env = ToolEnv::new(spec.seed);
+    let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), spec.total_clients())
+        .map_err(RunError::write(dir.path().join("history.jsonl")))?;
+    files::write_origin(&dir, recorder.elapsed())?;
+    let harness = Harness::logging_to(dir.path()).map_err(RunError::write(dir.path().join(LOG_FILE)))?;
+    announce_unavailable(spec, &harness, progress);
+    let history_clock = recorder.clone();
+    let logs = harness.enter("the run", || {
+        LogCapture::start(dir.path(), move || history_clock.elapsed())
+    });
+    let (stop, interrupted) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
+    ToolRuntime::spawn({
+        let (stop, interrupted) = (stop.clone(), interrupted.clone());
+        async move {
+            interrupt.await;
+            interrupted.store(true, Ordering::SeqCst);
+            stop.store(true, Ordering::SeqCst);
+        }
+    });
+    let load = MachineLoad::default();
+    let built_in = ActiveClient::of(spec, dir.path(), &recorder);
+    let run = ActiveRun {
+        spec,
+        env: &env,
+        dir: &dir,
+        schedule: &schedule,
+        recorder: &recorder,
+        logs: &logs.feed(),
+        load: &load,
+        built_in: built_in.as_ref(),
+        crash_points: test.crash_points.as_ref(),
+        stop: &stop,
+        progress,
+    };
+
+    let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
+    drop(logs);
+    if let Some(client) = &built_in {
+        measured.extend(client.finish(&mut seen).await);
+    }
+    seen.add_harness_errors(harness.errors());
+    seen.stall_max = stall_max;
+    seen.interrupted = interrupted.load(Ordering::SeqCst);
+    seen.is_cut_short = stop.load(Ordering::SeqCst);
+    if !seen.interrupted {
+        seen.narrowed = unless_stopped(&interrupted, driver.narrow(run, &seen)).await.flatten();
+    }
+
+    digests.end()?;
+    // What a backend measures about itself is reported like the result of a check.
+    let mut test = test.clone();
+    test.spec = run.refined_spec();
+    let measured = measured.into_iter().map(|property| Arc::new(property) as _);
+    test.spec.checks.history.extend(measured);
+    let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;
+    if let Some(client) = &built_in {
+        client.discard_unused_statements(&report)?;
+    }
+    Ok((report, dir.path().to_owned()))
+}
+
+/// Tells the user what the run does without. The faults that `all` leaves out can be many, so they are only logged.
+fn announce_unavailable(spec: &RunSpec, harness: &Harness, progress: &dyn Progress) {
+    for unavailable in &spec.unavailable {
+        harness.log(|| tracing::warn!("{unavailable}"));
+        if !matches!(unavailable.request, OptionalRequest::Fault(_)) {
+            progress.notice(&unavailable.to_string());
+        }
+    }
+}
+
+/// Starts the checks that look for violations while the run goes on. Returns the one that must be polled.
+fn check_early(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
+    let checks = &run.spec.checks;
+    // Online checkers decide linearizability, which would accuse a system that guarantees less.
+    let model = checks.options.consistency.unwrap_or(Consistency::Linearizable);
+    if let Some(specification) = checks.specification().filter(|_| model == Consistency::Linearizable) {
+        run.recorder.follow(specification);
+    }
+    if !run.spec.config.fail_fast {
+        return None;
+    }
+    let history = run.dir.path().join("history.jsonl");
+    let periodic = checks.specification();
+    for check in checks.history.iter().skip(usize::from(periodic.is_some())) {
+        let name = check.name();
+        run.progress.notice(&format!(
+            "--fail-fast does not apply to the check {name}, which runs only at the end"
+        ));
+    }
+    periodic.map(|specification| PeriodicCheck::new(history, specification, &checks.options))
+}
+
+/// Awaits `future`, or drops it when `stop` is set.
+pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = std::pin::pin!(future);
+    loop {
+        if let Some(output) = within(TICK, future.as_mut()).await {
+            return Some(output);
+        }
+        if stop.load(Ordering::SeqCst) {
+            return None;
+        }
+    }
+}
+
+/// Polls `future` for at most `time`. Unlike the runtime's timeout, it takes a future that is not `Send`.
+pub(crate) async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        output = future => Some(output),
+        () = ToolRuntime::sleep(time) => None,
+    }
+}
+
+/// Awaits `running` while the history is written and the display refreshed. Also returns the longest time for which
+/// the machine did not let this task run.
+async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (T, Duration) {
+    let (recorder, progress, clock) = (run.recorder, run.progress, run.env.clock());
+    let (harness, mut periodic) = (Harness::current(), check_early(run));
+    let (mut running, mut stall_max) = (std::pin::pin!(running), Duration::ZERO);
+    let stop = || run.stop.store(true, Ordering::SeqCst);
+    loop {
+        let before = clock.monotonic();
+        let done = within(TICK, running.as_mut()).await;
+        let stall = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
+        stall_max = stall_max.max(stall);
+        run.load.add_stall(crate::support::nanos(recorder.elapsed()), stall);
+        if stall > STALL_MAX {
+            harness.log(|| tracing::warn!("{}", describe_stall(stall)));
+        }
+        if let Err(error) = recorder.flush() {
+            harness.report(format_args!("cannot write the history: {error}; is the disk full?"));
+        }
+        if harness.has_failed() {
+            stop();
+        }
+        for violation in recorder.violations() {
+            progress.violated(&violation);
+            if run.spec.config.fail_fast {
+                stop();
+            }
+        }
+        let periodic = periodic.as_mut().filter(|_| !run.stop.load(Ordering::SeqCst));
+        if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency())) {
+            progress.notice(&format!("VIOLATED: {violation}"));
+            stop();
+        }
+        if let Some(output) = done {
+            return (output, stall_max);
+        }
+        progress.counts(recorder.elapsed(), &recorder.counts());
+    }
+}

@@ -1,0 +1,127 @@
+//! A test that is ready to run, and the steps that turn a [`RunConfig`] into one.
+
+use std::fmt;
+use std::time::Duration;
+
+use tribunal_history::Schedule;
+use tribunal_world_process::NetworkMode;
+
+use crate::backend::Backend;
+use crate::config::nemesis::tables::SequenceFile;
+use crate::config::resolve::{Request, Selection, resolve};
+use crate::config::settings::draw_seed;
+use crate::config::spec::RunSpec;
+use crate::config::{Registry, RunConfig};
+use crate::execution::triggers::PointHistory;
+use crate::support::STAMP;
+
+/// A test that is ready to run: a system, a workload, checks, faults and settings. Start with [`Test::builder`].
+#[derive(Clone)]
+pub struct Test {
+    pub(crate) backend: Backend,
+    pub(crate) spec: RunSpec,
+    /// The crash points that related tests have tried; `None` for a test that stands alone.
+    pub(crate) crash_points: Option<PointHistory>,
+}
+
+impl RunConfig {
+    /// Resolves the settings, with the names in `registry`.
+    ///
+    /// # Errors
+    /// Returns an error if a name is unknown, or if the settings do not fit together.
+    pub fn test(&self, registry: &Registry) -> anyhow::Result<Test> {
+        Test::new(self, registry, &Selection::default())
+    }
+}
+
+impl Test {
+    /// Creates the test that `config` describes.
+    pub(crate) fn new(config: &RunConfig, registry: &Registry, selection: &Selection) -> anyhow::Result<Self> {
+        let seed = config.seed.map_or_else(draw_seed, Ok)?;
+        Self::on(Backend::select(config, seed)?, config, seed, registry, selection)
+    }
+
+    /// Gathers everything that depends on files, the machine or the time, so that [`resolve`] itself can be pure.
+    pub(crate) fn on(
+        mut backend: Backend,
+        config: &RunConfig,
+        seed: u64,
+        registry: &Registry,
+        selection: &Selection,
+    ) -> anyhow::Result<Self> {
+        let (requested, mut config, mut registry) = (config, config.clone(), registry.clone());
+        if config.crash_test {
+            // This comes first, or the error would blame a setting that the user has not made.
+            backend.driver().require_single_node()?;
+            crate::config::resolve::crash_test::restrict_settings(&mut config)?;
+        }
+        let extensions = backend.driver().apply_system_file(&mut config, &mut registry)?;
+        let capabilities = backend.driver().probe(&config, seed)?;
+        let is_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
+        let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_file);
+        let request = Request {
+            sequence_file: sequence_file
+                .map(|path| SequenceFile::load(path.as_ref()))
+                .transpose()?,
+            config,
+            selection,
+            extensions,
+            seed,
+            argv: std::env::args()
+                .map(|word| tribunal_clients::without_secrets(&word))
+                .collect(),
+            started: jiff::Timestamp::now().strftime(STAMP).to_string(),
+        };
+        let mut spec = resolve(request, capabilities, &registry)?;
+        backend.adapt(&mut spec)?;
+        crate::config::resolve::crash_test::record_command(&mut spec, requested);
+        Ok(Self {
+            backend,
+            spec,
+            crash_points: None,
+        })
+    }
+
+    /// Returns the seed, from which all faults and requests derive.
+    pub fn seed(&self) -> u64 {
+        self.spec.seed
+    }
+
+    /// Returns the length of the phase under faults.
+    pub fn time_limit(&self) -> Duration {
+        self.spec.time_limit
+    }
+
+    /// Returns the place where the cluster runs.
+    pub fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    /// Returns the network between the nodes.
+    pub fn network(&self) -> NetworkMode {
+        self.spec.cluster.network
+    }
+
+    /// Returns true if the test runs in virtual time, on the calling thread, and can be replayed exactly.
+    pub fn has_virtual_time(&self) -> bool {
+        self.spec.system.has_virtual_time
+    }
+
+    /// Returns the faults that the test injects, apart from those that triggers start.
+    pub fn schedule(&self) -> Schedule {
+        self.spec.schedule()
+    }
+
+    /// Returns the command that runs this test again, with its seed.
+    pub fn command(&self) -> String {
+        self.spec.record.command()
+    }
+}
+
+impl fmt::Debug for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Test")
+            .field("settings", &self.spec.record.flags)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,499 @@
+//! Compares the contents of the members: while clients work, and once more when all is quiet.
+//!
+//! While clients work, every member is asked for the hash of its keys up to the newest revision that all of them have.
+//! Hashes cannot be compared if members have compacted up to different revisions, and a difference between hashes
+//! proves nothing yet, since a compaction may have come in between. In both cases the keys themselves are compared.
+//! When there are no more writes, members that have applied the same log must be at one revision too, and soon have
+//! compacted up to the same one.
+//!
+//! A store without hashes is asked for its keys instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+use tribunal_env::{AsyncRuntime, Clock as _, Env};
+use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property};
+use tribunal_proto::etcdserverpb as pb;
+use tribunal_proto::mvccpb::KeyValue;
+use tribunal_reports::plural;
+use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
+
+use crate::support::nanos;
+use crate::verdict::safety;
+
+/// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
+/// or down, and is left out.
+pub const ANSWER_WITHIN: Duration = Duration::from_millis(300);
+
+/// Interval between comparisons while clients work: at most a few hundred requests lie between the last time that the
+/// members agreed and the first time that they differ.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Interval between polls of members that are still applying entries.
+const QUIET_LOOK: Duration = Duration::from_millis(5);
+
+/// The result of comparing the members of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Agreement {
+    /// Number of comparisons of two or more members.
+    pub compared: u64,
+    /// The revision of the last comparison.
+    pub revision: i64,
+    /// When the members last agreed, since the start of the run.
+    pub agreed: Duration,
+    /// The difference between the members, if there is one.
+    pub difference: Option<Difference>,
+    /// True if all members were compared after the last write.
+    pub at_rest: bool,
+    /// Why they could not be compared then, for people.
+    pub trouble: Option<String>,
+}
+
+/// Members that differ.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Difference {
+    /// When the difference was seen, since the start of the run.
+    pub seen: Duration,
+    /// The revision at which the members were compared.
+    pub revision: i64,
+    /// The contents of each member at that revision.
+    pub held: BTreeMap<NodeId, MemberContents>,
+}
+
+/// The contents of a member.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MemberContents {
+    /// Its newest revision.
+    pub newest: i64,
+    /// The revision up to which the member has compacted, if it was asked for hashes; 0 for none.
+    pub compacted: i64,
+    /// All keys and values, in the order of the keys.
+    pub kvs: Vec<KeyValue>,
+}
+
+/// Former name of [`MemberContents`].
+#[deprecated(note = "renamed to `MemberContents`")]
+pub type Held = MemberContents;
+
+/// The result of comparing members at a revision.
+enum ComparisonResult {
+    Same,
+    /// The members hold different keys or values.
+    Differ(BTreeMap<NodeId, MemberContents>),
+    /// The members hold the same keys, and have compacted up to different revisions.
+    CompactedDifferently(BTreeMap<NodeId, MemberContents>),
+}
+
+/// A client for each member.
+pub struct Members<C> {
+    clients: BTreeMap<NodeId, C>,
+    /// Time limit of a response.
+    within: Duration,
+    has_hashes: bool,
+}
+
+/// A difference between members that was reproduced.
+#[derive(Clone, Debug)]
+pub struct MinimalRepro {
+    /// The request after which the members differ.
+    pub asked: (NodeId, Call),
+    /// The finding, with the request, its result and the values that the members hold.
+    pub finding: Finding,
+}
+
+impl<C: Client> Members<C> {
+    /// Creates a set of members that are asked through `clients`, with a time limit for each response.
+    pub fn new(clients: impl IntoIterator<Item = C>, within: Duration) -> Self {
+        Self {
+            within,
+            clients: clients.into_iter().map(|client| (client.node(), client)).collect(),
+            has_hashes: true,
+        }
+    }
+
+    /// Sends the same request to each member, and returns the responses of those that could be reached.
+    async fn serve(&mut self, service: &Service) -> BTreeMap<NodeId, Result<ServiceResponse, Failure>> {
+        let within = self.within;
+        let answers = self.clients.iter_mut().map(|(node, client)| async move {
+            connect(client, *node, within).await?;
+            Some((*node, client.serve(service.clone(), within).await))
+        });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the newest revision and the last applied index of each member.
+    async fn statuses(&mut self) -> BTreeMap<NodeId, (i64, u64)> {
+        let answers = self.serve(&Service::Status(pb::StatusRequest {})).await;
+        let read = |(node, answer)| match answer {
+            Ok(ServiceResponse::Status(status)) => {
+                let revision = status.header.map_or(0, |header| header.revision);
+                Some((node, (revision, status.raft_applied_index)))
+            }
+            _ => None,
+        };
+        answers.into_iter().filter_map(read).collect()
+    }
+
+    /// Returns the compacted revision of each member, and its hash of the keys from there up to `revision`.
+    async fn hashes(&mut self, revision: i64) -> BTreeMap<NodeId, (i64, u32)> {
+        let answers = self.serve(&Service::HashKv(pb::HashKvRequest { revision })).await;
+        let mut hashes = BTreeMap::new();
+        for (node, answer) in answers {
+            match answer {
+                // Before the first compaction, etcd returns -1.
+                Ok(ServiceResponse::HashKv(hash)) => {
+                    hashes.insert(node, (hash.compact_revision.max(0), hash.hash));
+                }
+                Err(Failure::Status { code: 12, .. }) => self.has_hashes = false,
+                _ => {}
+            }
+        }
+        hashes
+    }
+
+    /// Returns the contents of each member at a revision; 0 for the newest.
+    async fn contents(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
+        let everything = pb::RangeRequest {
+            key: Bytes::from_static(b"\0"),
+            range_end: Bytes::from_static(b"\0"),
+            revision,
+            serializable: true,
+            ..pb::RangeRequest::default()
+        };
+        let (within, everything) = (self.within, &everything);
+        let answers = self.clients.iter_mut().map(|(node, client)| async move {
+            connect(client, *node, within).await?;
+            let Ok(Response::Range(range)) = client.call(Call::Range(everything.clone()), within).await else {
+                return None;
+            };
+            let contents = MemberContents {
+                newest: range.header.map_or(0, |header| header.revision),
+                compacted: 0,
+                kvs: range.kvs,
+            };
+            Some((*node, contents))
+        });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+
+    /// Compares the members at a revision; none if fewer than two can be compared.
+    async fn compare(&mut self, revision: i64) -> Option<ComparisonResult> {
+        let mut hashes = BTreeMap::new();
+        if self.has_hashes {
+            hashes = self.hashes(revision).await;
+            if self.has_hashes && hashes.len() < 2 {
+                return None;
+            }
+            if self.has_hashes && hashes.values().all_equal() {
+                return Some(ComparisonResult::Same);
+            }
+        }
+        let mut held = self.contents(revision).await;
+        for (node, held) in &mut held {
+            held.compacted = hashes.get(node).map_or(0, |(compacted, _)| *compacted);
+        }
+        let first = held.values().next().filter(|_| held.len() > 1)?;
+        let is_same = |same: fn(&MemberContents, &MemberContents) -> bool| held.values().all(|held| same(held, first));
+        Some(match is_same(|one, other| one.kvs == other.kvs) {
+            false => ComparisonResult::Differ(held),
+            true if is_same(|one, other| one.compacted == other.compacted) => ComparisonResult::Same,
+            true => ComparisonResult::CompactedDifferently(held),
+        })
+    }
+
+    /// Compares the members once, while clients work.
+    async fn compare_once(&mut self, now: impl Fn() -> Duration, agreement: &mut Agreement) {
+        let began = now();
+        let statuses = self.statuses().await;
+        let Some(revision) = statuses
+            .values()
+            .map(|(revision, _)| *revision)
+            .min()
+            .filter(|_| statuses.len() > 1)
+        else {
+            return;
+        };
+        match self.compare(revision).await {
+            None => return,
+            // A compaction reaches the members one after the other.
+            Some(ComparisonResult::Same | ComparisonResult::CompactedDifferently(_)) => agreement.agreed = began,
+            Some(ComparisonResult::Differ(held)) => {
+                agreement.difference = Some(Difference {
+                    seen: now(),
+                    revision,
+                    held,
+                });
+            }
+        }
+        agreement.compared += 1;
+        agreement.revision = revision;
+    }
+
+    /// Waits until all members have applied the same log, for at most `bound`, and compares everything.
+    pub async fn rest<E: Env>(&mut self, env: &E, bound: Duration, agreement: &mut Agreement) {
+        if self.clients.len() < 2 {
+            return;
+        }
+        let began = env.clock().monotonic();
+        let is_over = || env.clock().monotonic().saturating_sub(began) > bound;
+        let mut before = BTreeMap::new();
+        loop {
+            let statuses = self.statuses().await;
+            let is_one = statuses.values().map(|(_, applied)| applied).all_equal_value().is_ok();
+            if is_one && statuses.len() == self.clients.len() && statuses == before {
+                let revisions = statuses.values().map(|(revision, _)| *revision);
+                let newest = revisions.clone().max().unwrap_or(0);
+                let is_one = revisions.clone().all(|revision| revision == newest);
+                let held = match is_one {
+                    false => Some(self.contents(0).await),
+                    true => match self.compare(newest).await {
+                        Some(ComparisonResult::CompactedDifferently(_)) | None if !is_over() => {
+                            E::Runtime::sleep(LOOK).await;
+                            continue;
+                        }
+                        None => {
+                            agreement.trouble = Some("fewer than two members returned their data".to_owned());
+                            return;
+                        }
+                        Some(ComparisonResult::Differ(held) | ComparisonResult::CompactedDifferently(held)) => {
+                            Some(held)
+                        }
+                        Some(ComparisonResult::Same) => None,
+                    },
+                };
+                agreement.at_rest = true;
+                agreement.compared += 1;
+                agreement.revision = newest;
+                agreement.difference = held.map(|held| Difference {
+                    seen: env.clock().monotonic(),
+                    revision: newest,
+                    held,
+                });
+                return;
+            }
+            before = statuses;
+            if is_over() {
+                agreement.trouble = Some(match before.len() {
+                    answer if answer < self.clients.len() => {
+                        format!("only {answer} of {} members returned their data", self.clients.len())
+                    }
+                    _ => format!("the members did not apply the same log within {} s", bound.as_secs()),
+                });
+                return;
+            }
+            E::Runtime::sleep(QUIET_LOOK).await;
+        }
+    }
+
+    /// Compares the members repeatedly until they differ or `is_over`. `now` returns the time since the run began.
+    pub async fn watch<E: Env>(mut self, now: impl Fn() -> Duration, is_over: impl Fn() -> bool) -> Agreement {
+        let mut agreement = Agreement::default();
+        while !is_over() && agreement.difference.is_none() {
+            self.compare_once(&now, &mut agreement).await;
+            E::Runtime::sleep(LOOK).await;
+        }
+        agreement
+    }
+}
+
+/// Connects a client to its own node; none if it was redirected, as happens when the node is no member.
+async fn connect<C: Client>(client: &mut C, node: NodeId, within: Duration) -> Option<()> {
+    client.connect(within).await.ok()?;
+    (client.node() == node).then_some(())
+}
+
+impl Agreement {
+    /// Merges the result of a later comparison into this one.
+    pub fn and(self, later: Self) -> Self {
+        Self {
+            compared: self.compared + later.compared,
+            revision: self.revision.max(later.revision),
+            agreed: self.agreed.max(later.agreed),
+            difference: self.difference.or(later.difference),
+            at_rest: later.at_rest,
+            trouble: later.trouble,
+        }
+    }
+
+    /// Returns the property that all members hold the same.
+    pub fn property(&self, nodes: usize) -> Property {
+        let (verdict, detail) = match (&self.difference, &self.trouble) {
+            (Some(difference), _) => (Outcome::Fail, difference.sentence()),
+            (None, _) if nodes < 2 => (Outcome::Vacuous, "there is only one member".to_owned()),
+            (None, Some(trouble)) => (Outcome::Unknown, trouble.clone()),
+            (None, None) if self.compared == 0 => (Outcome::Vacuous, "no two members could be compared".to_owned()),
+            (None, None) if self.revision <= 1 => (Outcome::Vacuous, "the members have no data".to_owned()),
+            (None, None) => {
+                let when = match (self.at_rest, self.compared) {
+                    (false, _) => "",
+                    (true, 1) => " after all writes had stopped",
+                    (true, _) => ", the last after all writes had stopped",
+                };
+                let times = plural(self.compared, "comparison");
+                let revision = self.revision;
+                (Outcome::Pass, format!("{times}{when} (revision {revision})"))
+            }
+        };
+        safety("members-agree", "All replicas have the same data", verdict, detail)
+    }
+}
+
+impl Difference {
+    /// Returns the first key that differs between the members, with the entry of each member; `None` for a member
+    /// without the key.
+    pub fn key(&self) -> Option<(String, BTreeMap<NodeId, Option<&KeyValue>>)> {
+        let keys = self.held.values().flat_map(|held| &held.kvs).map(|kv| &kv.key);
+        let keys: BTreeSet<&Bytes> = keys.collect();
+        let of = |key: &Bytes| -> BTreeMap<NodeId, Option<&KeyValue>> {
+            let each = self.held.iter();
+            each.map(|(node, held)| (*node, held.kvs.iter().find(|kv| kv.key == *key)))
+                .collect()
+        };
+        // A key whose values differ says more than one whose revisions differ.
+        let key = keys.iter().find(|key| !is_same_value(&of(key)));
+        let key = key.or_else(|| keys.iter().find(|key| !of(key).values().all_equal()))?;
+        Some((String::from_utf8_lossy(key).into_owned(), of(key)))
+    }
+
+    /// Returns the finding for a difference that no request could be blamed for.
+    pub fn finding(&self) -> Finding {
+        let when = format!("{:.3} s", self.seen.as_secs_f64());
+        let sentence = format!(
+            "The replicas diverged: {} (compared at revision {} at {when}).",
+            self.sentence(),
+            self.revision
+        );
+        Finding {
+            key: self.key().map(|(key, _)| key),
+            time_ns: nanos(self.seen),
+            ..Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence)
+        }
+    }
+
+    /// Describes the contents of each member, in a sentence without a full stop.
+    pub fn sentence(&self) -> String {
+        let Some((key, held)) = self.key() else {
+            let is_one = self.held.values().map(|held| held.newest).all_equal();
+            let mut each = self.held.iter().map(|(node, held)| match is_one {
+                true => format!("{node} has compacted up to revision {}", held.compacted),
+                false => format!("{node} is at revision {}", held.newest),
+            });
+            return format!("the members have applied the same log, but {}", each.join(", "));
+        };
+        let progress = |kv: &Option<&KeyValue>| match kv {
+            None => "absent".to_owned(),
+            Some(kv) if is_same_value(&held) => format!("at mod_revision {}", kv.mod_revision),
+            // `--value-bytes` pads values with spaces.
+            Some(kv) => match String::from_utf8_lossy(&kv.value).trim_end() {
+                "" => "empty".to_owned(),
+                value => value.to_owned(),
+            },
+        };
+        format!(
+            "{key} is {}",
+            grouped_by(held.iter().map(|(node, kv)| (*node, progress(kv))))
+        )
+    }
+}
+
+fn is_same_value(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> bool {
+    entries.values().map(|kv| kv.map(|kv| &kv.value)).all_equal()
+}
+
+/// Lists the nodes by what they hold, such as `17 on n1, but 4 on n2 and n3`.
+pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
+    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+    for (node, what) in each {
+        match groups.iter_mut().find(|(known, _)| *known == what) {
+            Some((_, nodes)) => nodes.push(node.to_string()),
+            None => groups.push((what, vec![node.to_string()])),
+        }
+    }
+    let parts = groups
+        .iter()
+        .map(|(what, nodes)| format!("{what} on {}", nodes.join(" and ")));
+    parts
+        .collect::<Vec<_>>()
+        .join(if groups.len() == 2 { ", but " } else { ", " })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn contents(newest: i64, kvs: &[(&'static str, &'static str)]) -> MemberContents {
+        let kv = |(key, value): &(&'static str, &'static str)| KeyValue {
+            key: Bytes::from_static(key.as_bytes()),
+            value: Bytes::from_static(value.as_bytes()),
+            ..KeyValue::default()
+        };
+        MemberContents {
+            newest,
+            compacted: 0,
+            kvs: kvs.iter().map(kv).collect(),
+        }
+    }
+
+    fn difference(held: [MemberContents; 3]) -> Difference {
+        Difference {
+            seen: Duration::ZERO,
+            revision: 7,
+            held: (1..).map(NodeId).zip(held).collect(),
+        }
+    }
+
+    #[test]
+    fn a_difference_says_who_holds_what() {
+        let odd = contents(7, &[("k0", "1"), ("k1", "old")]);
+        let others = contents(7, &[("k0", "1"), ("k1", "new")]);
+        let found = difference([odd, others.clone(), others]);
+        assert_eq!(found.sentence(), "k1 is old on n1, but new on n2 and n3");
+        let found = difference([
+            contents(7, &[]),
+            contents(7, &[("k1", "new")]),
+            contents(7, &[("k1", "new")]),
+        ]);
+        assert_eq!(found.sentence(), "k1 is absent on n1, but new on n2 and n3");
+        let found = difference(["", "47    ", "47    "].map(|value| contents(7, &[("k1", value)])));
+        assert_eq!(found.sentence(), "k1 is empty on n1, but 47 on n2 and n3");
+        let found = difference([contents(6, &[]), contents(7, &[]), contents(7, &[])]);
+        let expected =
+            "the members have applied the same log, but n1 is at revision 6, n2 is at revision 7, n3 is at revision 7";
+        assert_eq!(found.sentence(), expected);
+        let compacted = |compacted| MemberContents {
+            compacted,
+            ..contents(7, &[("k0", "1")])
+        };
+        let found = difference([compacted(4), compacted(6), compacted(6)]);
+        let expected = "the members have applied the same log, but n1 has compacted up to revision 4, n2 has compacted up to \
+                        revision 6, n3 has compacted up to revision 6";
+        assert_eq!(found.sentence(), expected);
+    }
+
+    #[test]
+    fn the_property_needs_members_that_were_compared() {
+        let verdict = |agreement: &Agreement, nodes| agreement.property(nodes).verdict;
+        let none = Agreement::default();
+        assert_eq!(verdict(&none, 3), Outcome::Vacuous);
+        let empty = Agreement { compared: 3, ..none };
+        assert_eq!(verdict(&empty, 3), Outcome::Vacuous);
+        let compared = Agreement { revision: 7, ..empty };
+        assert_eq!(
+            (verdict(&compared, 3), verdict(&compared, 1)),
+            (Outcome::Pass, Outcome::Vacuous)
+        );
+        let troubled = Agreement {
+            trouble: Some("no answer".to_owned()),
+            ..compared.clone()
+        };
+        assert_eq!(verdict(&troubled, 3), Outcome::Unknown);
+        let differ = Agreement {
+            difference: Some(difference([contents(6, &[]), contents(7, &[]), contents(7, &[])])),
+            ..troubled
+        };
+        assert_eq!(verdict(&differ, 3), Outcome::Fail);
+    }
+}

@@ -1,0 +1,411 @@
+//! Measures the outages of a run, and checks them against `--max-outage`.
+//!
+//! An outage is a time during the faults in which no write was acknowledged. Reads do not end it, since a node without a
+//! quorum may still serve them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::report::FaultSummary;
+use tribunal_history::time::moment;
+use tribunal_history::{
+    Event, FaultKind, Invocation, NemesisAction, NodeId, NodeState, Outcome, Phase, ProcessId, Property, PropertyClass,
+    Value,
+};
+
+use crate::checks::coverage::fault_name;
+use crate::checks::liveness::{describe_stall, make_inconclusive};
+use crate::checks::load::MachineLoad;
+use crate::support::{counted, nanos};
+use crate::verdict::aspect::Aspect;
+use crate::verdict::{coverage, property};
+
+/// Shortest outage that is recorded. It limits their number to ten a second.
+const OUTAGE_MIN: Duration = Duration::from_millis(100);
+
+/// Time after the last acknowledged write within which a fault that starts can be the cause of an outage.
+const ONSET: Duration = Duration::from_secs(1);
+
+/// The functions of the built-in workloads that store no new data. Any other function counts as a write.
+const READS: [&str; 12] = [
+    "read",
+    "get",
+    "range",
+    "look",
+    "list",
+    "poll",
+    "watch",
+    "dequeue",
+    "receive",
+    "ack",
+    "drain",
+    "defragment",
+];
+
+/// The times at which writes were acknowledged, reduced to the first one and the outages. It is fed one event at a time,
+/// because a long history is not held in memory.
+#[derive(Debug, Default)]
+pub(crate) struct WriteTimeline {
+    /// The time at which each open write was invoked.
+    open: BTreeMap<ProcessId, u64>,
+    pub first_write_ns: Option<u64>,
+    /// The time since the last acknowledged write, while the workload runs.
+    current: Option<Outage>,
+    outages: Vec<Outage>,
+}
+
+#[derive(Clone, Debug)]
+struct Outage {
+    span_ns: Range<u64>,
+    /// True if a client was affected. Otherwise the workload may just have had nothing to write.
+    is_noticed: bool,
+}
+
+impl WriteTimeline {
+    pub fn of(events: &[Event]) -> Self {
+        let mut timeline = Self::default();
+        events.iter().for_each(|event| timeline.add(event));
+        timeline
+    }
+
+    pub fn add(&mut self, event: &Event) {
+        let now = event.time_ns();
+        match event {
+            Event::Phase(event) => {
+                self.end_outage();
+                self.current = (event.phase == Phase::Safety).then(|| Outage::at(now));
+            }
+            Event::Invoke(invocation) => {
+                self.open
+                    .extend(is_write(invocation).then_some((invocation.process, now)));
+                self.extend_outage(now, false);
+            }
+            Event::Fail(end) | Event::Info(end) => {
+                self.open.remove(&end.process);
+                self.extend_outage(now, true);
+            }
+            Event::Ok(end) => {
+                let has_written = end.output.get("swapped").and_then(Value::as_bool) != Some(false);
+                let Some(invoked_ns) = self.open.remove(&end.process).filter(|_| has_written) else {
+                    return;
+                };
+                self.first_write_ns.get_or_insert(now);
+                if self.current.is_some() {
+                    self.extend_outage(now, now.saturating_sub(invoked_ns) >= nanos(OUTAGE_MIN));
+                    self.end_outage();
+                    self.current = Some(Outage::at(now));
+                }
+            }
+            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+        }
+    }
+
+    /// An outage grows only with the events of clients, so the time after they have stopped is not part of it.
+    fn extend_outage(&mut self, now: u64, is_noticed: bool) {
+        if let Some(outage) = &mut self.current {
+            outage.span_ns.end = now;
+            outage.is_noticed |= is_noticed;
+        }
+    }
+
+    fn end_outage(&mut self) {
+        let is_recorded = |outage: &Outage| outage.is_noticed && length(&outage.span_ns) >= OUTAGE_MIN;
+        self.outages.extend(self.current.take().filter(is_recorded));
+    }
+
+    /// Returns the measurement of the longest outage, unless no write was ever acknowledged.
+    pub fn longest_outage(&self, faults: &[FaultSummary]) -> Option<Property> {
+        self.first_write_ns?;
+        let detail = match self.outages.iter().max_by_key(|outage| length(&outage.span_ns)) {
+            Some(outage) => describe(&outage.span_ns, faults),
+            None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
+        };
+        Some(coverage("longest-outage", "Longest outage", Outcome::Pass, detail))
+    }
+}
+
+impl Outage {
+    fn at(time_ns: u64) -> Self {
+        Self {
+            span_ns: time_ns..time_ns,
+            is_noticed: false,
+        }
+    }
+}
+
+fn is_write(invocation: &Invocation) -> bool {
+    match (invocation.function.as_str(), &invocation.input) {
+        ("txn", Value::List(steps)) => steps.iter().any(|step| {
+            let function = step.as_elements().and_then(<[Value]>::first);
+            function.and_then(Value::as_text) != Some("r")
+        }),
+        (function, _) => !READS.contains(&function),
+    }
+}
+
+fn length(span_ns: &Range<u64>) -> Duration {
+    Duration::from_nanos(span_ns.end.saturating_sub(span_ns.start))
+}
+
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
+}
+
+fn span_of(fault: &FaultSummary) -> Range<u64> {
+    fault.start_ns..fault.stop_ns.unwrap_or(u64::MAX)
+}
+
+/// Describes an outage, with the fault under which it began, or else the last one before it. Later faults only hit a
+/// cluster that was already down.
+fn describe(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
+    let onset_ns = span_ns.start..span_ns.end.min(span_ns.start.saturating_add(nanos(ONSET) + 1));
+    let is_active = |fault: &FaultSummary| !overlap(&onset_ns, &span_of(fault)).is_empty();
+    let was_injected = |fault: &FaultSummary| fault.effective || length(&span_of(fault)) >= OUTAGE_MIN;
+    let earlier = faults
+        .iter()
+        .filter(|fault| fault.start_ns < onset_ns.end && was_injected(fault));
+    // Of equal maxima, this returns the last.
+    let cause = match earlier.max_by_key(|fault| is_active(fault)) {
+        None => "before any fault".to_owned(),
+        Some(fault) => {
+            let when = if is_active(fault) { "during" } else { "after" };
+            format!("{when} {} {}", fault_name(fault), fault.nodes.iter().join(" "))
+        }
+    };
+    let (seconds, from) = (length(span_ns).as_secs_f64(), moment(span_ns.start));
+    format!("no write was acknowledged for {seconds:.1} s, beginning at {from} {cause}")
+}
+
+/// The check that a cluster serves again within a limit while only a minority of its nodes is faulty.
+pub(crate) struct AvailabilityCheck<'a> {
+    pub limit: Duration,
+    /// The smallest number of members that the cluster can have in this run.
+    pub members: usize,
+    pub events: &'a [Event],
+    pub faults: &'a [FaultSummary],
+    pub load: &'a MachineLoad,
+}
+
+impl AvailabilityCheck<'_> {
+    /// Returns the property itself, and the one that says whether a fault was long enough to test it.
+    pub fn properties(&self, writes: &WriteTimeline) -> [Property; 2] {
+        let limit = humantime::format_duration(self.limit);
+        let periods = self.periods();
+        let outages = writes.outages.iter().cartesian_product(&periods);
+        let outages = outages.map(|(outage, period)| overlap(&outage.span_ns, period));
+        let too_long = outages.filter(|span_ns| length(span_ns) > self.limit);
+        // An outage that the machine cannot explain decides, however short it is.
+        let explained = too_long.map(|span_ns| (self.explanation(&span_ns), span_ns));
+        let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), length(span_ns)));
+        let title = "The cluster serves while a minority is faulty";
+        let create = |verdict, detail| property("max-outage", title, PropertyClass::Liveness, verdict, detail);
+        let mut available = match worst {
+            None => create(Outcome::Pass, format!("no such outage lasted longer than {limit}")),
+            Some((explanation, span_ns)) => {
+                let detail = format!("{} (the limit is {limit})", describe(&span_ns, self.faults));
+                let mut failed = create(Outcome::Fail, detail);
+                if let Some(explanation) = explanation {
+                    make_inconclusive(&mut failed, &explanation, "--max-outage");
+                }
+                failed
+            }
+        };
+        // A store that recovers only when the fault ends would pass any shorter fault.
+        let is_test = |fault: &&FaultSummary| {
+            let lasts = |period| length(&overlap(&span_of(fault), period)) > self.limit;
+            fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
+        };
+        let exercised = match self.faults.iter().filter(is_test).count() {
+            0 => {
+                let detail = match self.members {
+                    0..3 => "a cluster needs three nodes to have a minority".to_owned(),
+                    _ => format!(
+                        "no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"
+                    ),
+                };
+                if available.verdict == Outcome::Pass {
+                    available.verdict = Outcome::Vacuous;
+                }
+                Aspect::MinorityFault.untested(true, detail)
+            }
+            count => {
+                let detail = format!("{} on a minority lasted longer than {limit}", counted(count, "fault"));
+                Aspect::MinorityFault.property(Outcome::Pass, detail)
+            }
+        };
+        [available, exercised]
+    }
+
+    fn explanation(&self, span_ns: &Range<u64>) -> Option<String> {
+        let stall = self.load.longest_stall(span_ns).unwrap_or_default();
+        let stall = (length(span_ns) <= self.limit + stall).then(|| describe_stall(stall));
+        stall.or_else(|| self.load.starvation(span_ns))
+    }
+
+    /// Returns the periods in which only a minority is faulty. Each new fault begins a new period, because it may hit
+    /// the leader that was just elected. A node that was killed is faulty until it is ready again.
+    fn periods(&self) -> Vec<Range<u64>> {
+        let mut active: BTreeMap<u32, (FaultKind, &[NodeId])> = BTreeMap::new();
+        let (mut down, mut periods, mut since_ns) = (BTreeSet::new(), Vec::new(), Some(0));
+        for event in self.events {
+            let is_new_fault = match event {
+                Event::Nemesis(event) => match event.action {
+                    NemesisAction::Start => active.insert(event.step, (event.kind, &event.nodes)).is_none(),
+                    NemesisAction::Stop => {
+                        active.remove(&event.step);
+                        false
+                    }
+                    NemesisAction::Effective | NemesisAction::NoEffect | NemesisAction::Error => continue,
+                },
+                Event::Node(event) => match event.state {
+                    NodeState::Killed | NodeState::Exited => down.insert(event.node),
+                    NodeState::Ready => {
+                        down.remove(&event.node);
+                        false
+                    }
+                    NodeState::Started | NodeState::Paused | NodeState::Resumed => continue,
+                },
+                _ => continue,
+            };
+            // These affect every node, whichever ones they name.
+            let affects_all =
+                |kind: FaultKind| matches!(kind, FaultKind::Bridge | FaultKind::Ring) || kind.group() == "membership";
+            let faulty = active
+                .values()
+                .flat_map(|(_, nodes)| *nodes)
+                .chain(&down)
+                .unique()
+                .count();
+            let is_minority = faulty * 2 < self.members && !active.values().any(|(kind, _)| affects_all(*kind));
+            if is_new_fault || !is_minority {
+                periods.extend(since_ns.take().map(|since_ns| since_ns..event.time_ns()));
+            }
+            if is_minority {
+                since_ns.get_or_insert(event.time_ns());
+            }
+        }
+        periods.extend(since_ns.map(|since_ns| since_ns..self.events.last().map_or(0, Event::time_ns)));
+        periods
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::{Completion, Fault, NemesisEvent, PhaseEvent, Select, Seq};
+
+    use super::*;
+    use crate::checks::load::tests::{SECOND, busy_machine};
+
+    /// Returns 20 seconds of a history. Each second has a read that succeeds, and a write that succeeds outside `outage`.
+    /// Each pause has its seconds and its number of nodes.
+    fn history(outage: Range<u64>, pauses: &[(Range<u64>, u16)]) -> Vec<Event> {
+        let (seq, process) = (Seq(0), ProcessId(0));
+        let phase = |time_ns, phase| Event::Phase(PhaseEvent { seq, time_ns, phase });
+        let mut events = vec![phase(0, Phase::Safety)];
+        for second in 0..20 {
+            let time_ns = second * SECOND;
+            for function in ["read", "write"] {
+                events.push(Event::Invoke(Invocation {
+                    seq,
+                    time_ns,
+                    process,
+                    node: NodeId(1),
+                    function: function.to_owned(),
+                    input: Value::Null,
+                }));
+                let fails = function == "write" && outage.contains(&second);
+                events.push(if fails { Event::Info } else { Event::Ok }(Completion::new(
+                    seq, time_ns, process,
+                )));
+            }
+            for (step, (seconds, nodes)) in (0..).zip(pauses) {
+                use NemesisAction::{Effective, Start, Stop};
+                let actions = [(seconds.start, Start), (seconds.start, Effective), (seconds.end, Stop)];
+                for (_, action) in actions.into_iter().filter(|(at, _)| *at == second) {
+                    events.push(Event::Nemesis(NemesisEvent {
+                        seq,
+                        time_ns,
+                        step,
+                        action,
+                        kind: FaultKind::Pause,
+                        fault: Fault::Pause { select: Select::All },
+                        nodes: (1..=*nodes).map(NodeId).collect(),
+                        detail: String::new(),
+                    }));
+                }
+            }
+        }
+        events.push(phase(30 * SECOND, Phase::Heal));
+        events
+    }
+
+    fn outcomes(events: &[Event], load: &MachineLoad) -> [Outcome; 2] {
+        let check = AvailabilityCheck {
+            limit: Duration::from_secs(4),
+            members: 3,
+            events,
+            faults: &tribunal_reports::fault_summaries(events, 30 * SECOND),
+            load,
+        };
+        check
+            .properties(&WriteTimeline::of(events))
+            .map(|property| property.verdict)
+    }
+
+    #[test]
+    fn only_an_outage_under_one_fault_on_a_minority_is_limited() {
+        use Outcome::{Fail, Pass, Unknown, Vacuous};
+        for (outage, pauses, expected) in [
+            (3..6, vec![(2..10, 1)], [Pass, Pass]),
+            (3..7, vec![(2..10, 1)], [Fail, Pass]),
+            // The cluster has its full limit once the majority is back.
+            (3..13, vec![(2..10, 2)], [Vacuous, Fail]),
+            (3..15, vec![(2..10, 2)], [Fail, Fail]),
+            // Both faults are too short to show whether the cluster would have recovered without their end.
+            (3..9, vec![(2..5, 1), (6..9, 1)], [Vacuous, Fail]),
+            // The time after the clients have stopped does not count.
+            (18..20, vec![(2..10, 1)], [Pass, Pass]),
+        ] {
+            let events = history(outage.clone(), &pauses);
+            assert_eq!(
+                outcomes(&events, &MachineLoad::default()),
+                expected,
+                "{outage:?} {pauses:?}"
+            );
+        }
+        let events = history(3..7, &[(2..10, 1)]);
+        assert_eq!(outcomes(&events, &busy_machine(Some(0.9)))[0], Unknown);
+        assert_eq!(outcomes(&events, &busy_machine(Some(0.1)))[0], Fail);
+    }
+
+    #[test]
+    fn the_longest_outage_is_reported_with_its_fault() {
+        let longest = |outage| {
+            let events = history(outage, &[(2..4, 2), (6..9, 1)]);
+            let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
+            WriteTimeline::of(&events)
+                .longest_outage(&faults)
+                .map(|property| property.detail)
+        };
+        for (outage, expected) in [
+            (
+                7..10,
+                "no write was acknowledged for 4.0 s, beginning at 6.000 s during pause n1",
+            ),
+            (
+                2..10,
+                "no write was acknowledged for 9.0 s, beginning at 1.000 s during pause n1 n2",
+            ),
+            (
+                12..13,
+                "no write was acknowledged for 2.0 s, beginning at 11.000 s after pause n1",
+            ),
+            (0..0, "none of 100 ms or more"),
+        ] {
+            assert_eq!(longest(outage).as_deref(), Some(expected));
+        }
+        assert_eq!(longest(0..20), None);
+    }
+}

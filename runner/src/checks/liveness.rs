@@ -1,0 +1,172 @@
+//! The property that every node recovers, and the circumstances that make a slow recovery inconclusive.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tribunal_history::{Event, Incarnation, NodeState, Outcome, Phase, Property};
+use tribunal_workload::progress_property;
+
+use crate::checks::load::{MachineLoad, percent};
+use crate::checks::observations::Observations;
+
+/// Longest stall of Tribunal after which a check of timing still proves something.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
+
+/// Returns the property that every node serves again within `bound` after the faults.
+pub(crate) fn recovery(bound: Duration, seen: &Observations, events: &[Event], load: &MachineLoad) -> Property {
+    let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), bound);
+    if seen.progress.is_none() {
+        property.detail = "the run ended before its liveness phase".to_owned();
+    }
+    if property.verdict != Outcome::Fail {
+        return property;
+    }
+    let begin_of = |wanted: &dyn Fn(Phase) -> bool| {
+        let mut phases = events
+            .iter()
+            .filter(|event| matches!(event, Event::Phase(event) if wanted(event.phase)));
+        phases.next().map_or(u64::MAX, Event::time_ns)
+    };
+    let span_ns = begin_of(&|phase| phase == Phase::Liveness)..begin_of(&|phase| phase > Phase::Liveness);
+    // Clients notice only a lack of CPU time. The recorder also waits for the disk, as the nodes do.
+    let stall = load.longest_stall(&span_ns).unwrap_or(seen.stall_max);
+    let stall = (stall > STALL_MAX.max(bound / 4)).then(|| describe_stall(stall));
+    let explanation = stall.or_else(|| load.starvation(&span_ns));
+    if let Some(explanation) = explanation.or_else(|| slow_start(events, bound)) {
+        make_inconclusive(&mut property, &explanation, "--liveness-bound");
+    } else if let Some((_, share)) = load.most_starved(&span_ns).filter(|_| load.overload().is_some()) {
+        let share = percent(share);
+        property.detail +=
+            &format!("; the machine was busy, but no node waited for a CPU more than {share} of that time");
+    }
+    property
+}
+
+pub(crate) fn describe_stall(stall: Duration) -> String {
+    format!("Tribunal itself was stalled for {:.1} s", stall.as_secs_f64())
+}
+
+/// Makes the failure of a time limit inconclusive. `flag` sets that limit.
+pub(crate) fn make_inconclusive(property: &mut Property, explanation: &str, flag: &str) {
+    let build = if cfg!(debug_assertions) {
+        ", use a release build"
+    } else {
+        ""
+    };
+    property.verdict = Outcome::Unknown;
+    property.detail += &format!(", but {explanation}; reduce the load{build} or raise {flag}");
+}
+
+/// Describes a node that was restarted, and whose first start had already taken longer than `bound`.
+fn slow_start(events: &[Event], bound: Duration) -> Option<String> {
+    let (mut started_ns, mut first_starts) = (BTreeMap::new(), BTreeMap::new());
+    events.iter().find_map(|event| {
+        let Event::Node(event) = event else { return None };
+        match (event.state, event.incarnation == Incarnation(0)) {
+            (NodeState::Started, true) => drop(started_ns.insert(event.node, event.time_ns)),
+            (NodeState::Ready, true) => {
+                let took = Duration::from_nanos(event.time_ns.saturating_sub(*started_ns.get(&event.node)?));
+                first_starts.insert(event.node, took);
+            }
+            (NodeState::Started, false) => {
+                let took = first_starts.get(&event.node).filter(|took| **took > bound)?;
+                return Some(format!(
+                    "even the first start of {} took {:.0} s",
+                    event.node,
+                    took.as_secs_f64()
+                ));
+            }
+            _ => {}
+        }
+        None
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::{NodeEvent, NodeId, PhaseEvent, Seq};
+    use tribunal_workload::{Counts, NodeProgress};
+
+    use super::*;
+    use crate::checks::load::tests::{SECOND, busy_machine};
+
+    /// Returns the property for a node that does not recover within 10 s, after these events of its incarnations.
+    fn of_late_node(load: &MachineLoad, stall_max: Duration, life: &[(u64, u32, NodeState)]) -> Property {
+        let seen = Observations {
+            progress: Some(vec![NodeProgress {
+                node: NodeId(1),
+                write_after: None,
+                read_after: None,
+                counts: Counts::default(),
+                stall: Duration::ZERO,
+            }]),
+            stall_max,
+            ..Observations::default()
+        };
+        let life = life.iter().map(|&(second, incarnation, state)| {
+            Event::Node(NodeEvent {
+                seq: Seq(0),
+                time_ns: second * SECOND,
+                node: NodeId(1),
+                incarnation: Incarnation(incarnation),
+                state,
+                detail: String::new(),
+            })
+        });
+        let phases = [(15, Phase::Liveness), (25, Phase::FinalReads)].map(|(second, phase)| {
+            let (seq, time_ns) = (Seq(0), second * SECOND);
+            Event::Phase(PhaseEvent { seq, time_ns, phase })
+        });
+        recovery(
+            Duration::from_secs(10),
+            &seen,
+            &Vec::from_iter(life.chain(phases)),
+            load,
+        )
+    }
+
+    #[test]
+    fn a_late_node_fails_unless_the_machine_or_its_first_start_explains_it() {
+        use NodeState::{Ready, Started};
+        use Outcome::{Fail, Unknown};
+        let (idle, none) = (MachineLoad::default(), Duration::ZERO);
+        let slow = [(0, 0, Started), (12, 0, Ready), (14, 1, Started)];
+        let quick = [(0, 0, Started), (1, 0, Ready), (14, 1, Started)];
+        let stalled_until = |second: u64| {
+            let (load, stall) = (MachineLoad::default(), Duration::from_secs(4));
+            load.add_stall(second * SECOND, stall);
+            of_late_node(&load, stall, &[])
+        };
+        for (property, verdict, expected) in [
+            (stalled_until(10), Fail, "within 10 s"),
+            (stalled_until(20), Unknown, "stalled for 4.0 s"),
+            (of_late_node(&idle, none, &quick), Fail, "within 10 s"),
+            (of_late_node(&idle, none, &slow[..2]), Fail, "within 10 s"),
+            (
+                of_late_node(&busy_machine(Some(0.1)), none, &[]),
+                Fail,
+                "more than 10% of that time",
+            ),
+            (
+                of_late_node(&busy_machine(Some(0.9)), none, &[]),
+                Unknown,
+                "the machine was overloaded",
+            ),
+            (
+                of_late_node(&idle, Duration::from_secs(3), &[]),
+                Unknown,
+                "stalled for 3.0 s",
+            ),
+            (
+                of_late_node(&idle, none, &slow),
+                Unknown,
+                "the first start of n1 took 12 s",
+            ),
+        ] {
+            assert!(
+                property.verdict == verdict && property.detail.contains(expected),
+                "{property:?}"
+            );
+        }
+    }
+}

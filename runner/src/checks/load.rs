@@ -1,0 +1,213 @@
+//! Measures the load of the machine during a run, and decides whether it can explain a node that was too slow.
+//!
+//! The machine's CPU pressure alone explains nothing: a deadlocked store is as broken on a busy machine as on an idle
+//! one. What counts is whether the nodes themselves wanted to run and could not. Linux reports that for each thread.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tribunal_history::NodeId;
+
+use crate::support::nanos;
+use crate::support::threads::lock;
+
+/// Interval between two samples.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Share of the time that a node must wait for a CPU to count as starved. A node that only responds to requests stays
+/// below it however busy the machine is, because most of a request's time passes in other processes.
+const STARVED_SHARE: f64 = 0.5;
+
+/// CPU pressure from which the machine counts as overloaded.
+const OVERLOADED_SHARE: f64 = 0.8;
+
+/// Shortest stall of Tribunal that is recorded.
+const STALL_MIN: Duration = Duration::from_millis(100);
+
+/// The total time that each thread has waited for a CPU, by node and thread id.
+pub(crate) type CpuWaits = BTreeMap<(NodeId, u32), Duration>;
+
+/// The load of the machine over the time of a run. It is empty for a simulation.
+#[derive(Debug, Default)]
+pub(crate) struct MachineLoad(Mutex<LoadRecord>);
+
+#[derive(Debug, Default)]
+struct LoadRecord {
+    samples: Vec<LoadSample>,
+    /// The periods in which Tribunal itself could not run; `None` if they were not measured.
+    stalls_ns: Option<Vec<Range<u64>>>,
+    last: Option<Counters>,
+}
+
+/// The kernel's counters at one time.
+#[derive(Debug)]
+struct Counters {
+    time_ns: u64,
+    pressure: Option<Duration>,
+    waits: CpuWaits,
+}
+
+#[derive(Debug)]
+struct LoadSample {
+    span_ns: Range<u64>,
+    /// The share of the time in which some task of the machine waited for a CPU.
+    pressure: Option<f64>,
+    /// For each node on this machine, that share for its thread that waited most.
+    nodes: BTreeMap<NodeId, f64>,
+}
+
+impl MachineLoad {
+    /// Reads the machine's CPU pressure, and adds a sample for the time since the last call.
+    pub fn sample(&self, time_ns: u64, waits: CpuWaits) {
+        self.add(time_ns, total_pressure(), waits);
+    }
+
+    pub fn add(&self, time_ns: u64, pressure: Option<Duration>, waits: CpuWaits) {
+        let record = &mut *lock(&self.0);
+        if let Some(last) = record.last.take().filter(|last| last.time_ns < time_ns) {
+            let length = Duration::from_nanos(time_ns - last.time_ns);
+            let share = |now: Duration, before| now.saturating_sub(before).div_duration_f64(length).min(1.0);
+            let mut nodes = BTreeMap::new();
+            for (thread, waited) in &waits {
+                let worst: &mut f64 = nodes.entry(thread.0).or_default();
+                *worst = worst.max(share(*waited, last.waits.get(thread).copied().unwrap_or_default()));
+            }
+            record.samples.push(LoadSample {
+                span_ns: last.time_ns..time_ns,
+                pressure: pressure.zip(last.pressure).map(|(now, before)| share(now, before)),
+                nodes,
+            });
+        }
+        record.last = Some(Counters {
+            time_ns,
+            pressure,
+            waits,
+        });
+    }
+
+    /// Records that Tribunal itself could not run for `stall`, which may be zero, until `time_ns`.
+    pub fn add_stall(&self, time_ns: u64, stall: Duration) {
+        let span_ns = (stall >= STALL_MIN).then(|| time_ns.saturating_sub(nanos(stall))..time_ns);
+        lock(&self.0).stalls_ns.get_or_insert_default().extend(span_ns);
+    }
+
+    /// Returns the longest stall of Tribunal within a period, if stalls were measured.
+    pub fn longest_stall(&self, span_ns: &Range<u64>) -> Option<Duration> {
+        let record = lock(&self.0);
+        let within = |stall: &Range<u64>| {
+            stall
+                .end
+                .min(span_ns.end)
+                .saturating_sub(stall.start.max(span_ns.start))
+        };
+        let longest = record.stalls_ns.as_ref()?.iter().map(within).max();
+        Some(Duration::from_nanos(longest.unwrap_or(0)))
+    }
+
+    /// Returns the mean of a share over the part of a period in which it is known.
+    fn mean(&self, span_ns: &Range<u64>, share: impl Fn(&LoadSample) -> Option<f64>) -> Option<f64> {
+        let (mut sum, mut total) = (0.0, 0.0);
+        for sample in &lock(&self.0).samples {
+            let (from, to) = (
+                sample.span_ns.start.max(span_ns.start),
+                sample.span_ns.end.min(span_ns.end),
+            );
+            if let Some(share) = share(sample).filter(|_| from < to) {
+                sum += share * (to - from) as f64;
+                total += (to - from) as f64;
+            }
+        }
+        (total > 0.0).then(|| sum / total)
+    }
+
+    /// Returns the share of the whole run in which some task waited for a CPU, if the kernel reports it.
+    pub fn pressure(&self) -> Option<f64> {
+        self.mean(&(0..u64::MAX), |sample| sample.pressure)
+    }
+
+    /// Describes the overload of the machine over the whole run, if it was overloaded.
+    pub fn overload(&self) -> Option<String> {
+        self.pressure().and_then(describe_pressure)
+    }
+
+    /// Returns the node that waited most for a CPU in a period, with its share of that time.
+    pub fn most_starved(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
+        let mut nodes: Vec<NodeId> = lock(&self.0)
+            .samples
+            .iter()
+            .flat_map(|one| one.nodes.keys())
+            .copied()
+            .collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let share_of = |node| Some((node, self.mean(span_ns, |sample| sample.nodes.get(&node).copied())?));
+        nodes
+            .into_iter()
+            .filter_map(share_of)
+            .max_by(|one, other| one.1.total_cmp(&other.1))
+    }
+
+    /// Describes the overload that can explain why the cluster made no progress in a period, if there was any. Any
+    /// starved node counts, because the others may depend on it.
+    pub fn starvation(&self, span_ns: &Range<u64>) -> Option<String> {
+        match self.most_starved(span_ns) {
+            Some((node, share)) => (share >= STARVED_SHARE).then(|| {
+                let share = percent(share);
+                format!("the machine was overloaded ({node} waited for a CPU {share} of that time)")
+            }),
+            // The nodes cannot be observed, but they or their clients may run on this machine.
+            None => self.mean(span_ns, |sample| sample.pressure).and_then(describe_pressure),
+        }
+    }
+}
+
+fn describe_pressure(share: f64) -> Option<String> {
+    (share >= OVERLOADED_SHARE).then(|| format!("the machine was overloaded (CPU pressure {})", percent(share)))
+}
+
+pub(crate) fn percent(share: f64) -> String {
+    format!("{:.0}%", share * 100.0)
+}
+
+/// Returns the total time in which some task waited for a CPU; see the kernel's `accounting/psi.rst`.
+fn total_pressure() -> Option<Duration> {
+    // Kernels without CONFIG_PSI lack the file.
+    let text = std::fs::read_to_string("/proc/pressure/cpu").ok()?;
+    let (_, total) = text
+        .lines()
+        .find(|line| line.starts_with("some "))?
+        .rsplit_once("total=")?;
+    total.trim().parse().ok().map(Duration::from_micros)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub const SECOND: u64 = 1_000_000_000;
+
+    /// Returns 20 seconds under full pressure, in which two threads of n2 each wait for this share of the time.
+    pub fn busy_machine(node_share: Option<f64>) -> MachineLoad {
+        let load = MachineLoad::default();
+        for second in 0..=20 {
+            let time = Duration::from_secs(second);
+            let threads = node_share
+                .into_iter()
+                .flat_map(|share| [7, 8].map(|id| ((NodeId(2), id), time.mul_f64(share))));
+            load.add(second * SECOND, Some(time), threads.collect());
+        }
+        load
+    }
+
+    #[test]
+    fn pressure_explains_a_slow_cluster_only_if_a_node_was_starved_or_cannot_be_observed() {
+        let explanation = |share| busy_machine(share).starvation(&(5 * SECOND..15 * SECOND));
+        assert_eq!(explanation(Some(0.3)), None);
+        assert!(explanation(Some(0.8)).is_some_and(|text| text.contains("n2 waited for a CPU 80%")));
+        assert!(explanation(None).is_some_and(|text| text.contains("CPU pressure 100%")));
+        assert_eq!(busy_machine(Some(0.8)).starvation(&(30 * SECOND..40 * SECOND)), None);
+        assert_eq!(MachineLoad::default().overload(), None);
+    }
+}

@@ -1,0 +1,12 @@
+//! Turns a history and the runner's own observations into properties.
+
+pub mod agreement;
+pub(crate) mod availability;
+pub(crate) mod coverage;
+pub mod evidence;
+pub(crate) mod exercised;
+pub(crate) mod liveness;
+pub(crate) mod load;
+pub(crate) mod observations;
+pub mod replica_dumps;
+pub mod streamed;

@@ -1,0 +1,184 @@
+//! Compares the contents of the nodes at the end, for systems that a file describes.
+//!
+//! Clients of such a system may all be answered by the leader. The system's command `holds` asks each node alone, which
+//! shows replicas that differ, and which of them still has an element that no client can read any more.
+
+#![expect(clippy::disallowed_methods, reason = "real nodes are asked, in real time")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use itertools::Itertools as _;
+use tribunal_env::AsyncRuntime as _;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property};
+use tribunal_world_process::{Cluster, ToolRuntime};
+
+use crate::checks::agreement::grouped_by;
+use crate::support::{counted, grouped};
+use crate::verdict::safety;
+
+/// Interval between polls of replicas that are still catching up.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// The contents of each node when there are no more writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeDumps {
+    /// The lines that the command printed for each node.
+    held: BTreeMap<NodeId, BTreeSet<String>>,
+    /// Why the nodes could not be compared, for people.
+    trouble: Option<String>,
+}
+
+#[doc(hidden)]
+pub use NodeDumps as Holdings;
+
+impl NodeDumps {
+    /// Waits until all nodes hold the same, for at most `bound`; none if the system has no such command.
+    pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
+        let deadline = Instant::now() + bound;
+        loop {
+            let mut found = Self::default();
+            for (node, lines) in cluster.holdings().await? {
+                match lines {
+                    Ok(lines) => drop(found.held.insert(node, lines.into_iter().collect())),
+                    Err(why) => found.trouble = Some(format!("{node} did not return its data: {why}")),
+                }
+            }
+            if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
+                return Some(found);
+            }
+            ToolRuntime::sleep(LOOK).await;
+        }
+    }
+
+    /// Returns the lines that some nodes hold and others lack, in order.
+    fn disputed_items(&self) -> Vec<&String> {
+        let all: BTreeSet<&String> = self.held.values().flatten().collect();
+        let is_disputed = |line: &&String| !self.held.values().all(|held| held.contains(*line));
+        all.into_iter().filter(is_disputed).collect()
+    }
+
+    /// Describes how the nodes differ, in a sentence without a full stop; none if they hold the same.
+    fn difference(&self) -> Option<String> {
+        let disputed = self.disputed_items();
+        let first = disputed.first()?;
+        let of_first = self.held.iter().map(|(node, held)| {
+            let what = if held.contains(*first) { "present" } else { "absent" };
+            (*node, what.to_owned())
+        });
+        let each = self
+            .held
+            .iter()
+            .map(|(node, held)| format!("{node} has {}", counted(held.len(), "entry")));
+        Some(format!(
+            "{}; {} missing from some nodes, for example {:?}, which is {}",
+            each.collect::<Vec<_>>().join(", "),
+            match disputed.len() {
+                1 => "1 is".to_owned(),
+                number => format!("{} are", grouped(number as u64)),
+            },
+            first.chars().take(80).collect::<String>(),
+            grouped_by(of_first)
+        ))
+    }
+
+    /// Returns the property that the nodes hold the same.
+    pub fn property(&self) -> Property {
+        let (verdict, detail) = match (&self.trouble, self.difference()) {
+            (Some(trouble), _) => (Outcome::Unknown, trouble.clone()),
+            (None, Some(difference)) => (Outcome::Fail, difference),
+            (None, None) if self.held.len() < 2 => (Outcome::Vacuous, "there is only one node".to_owned()),
+            (None, None) if self.held.values().all(BTreeSet::is_empty) => {
+                (Outcome::Vacuous, "no node printed any data".to_owned())
+            }
+            (None, None) => {
+                let lines = self.held.values().next().map_or(0, BTreeSet::len);
+                (Outcome::Pass, format!("{} on each node", counted(lines, "entry")))
+            }
+        };
+        safety("members-agree", "All replicas have the same data", verdict, detail)
+    }
+
+    /// Returns the finding that the nodes differ at the end of the run.
+    pub fn finding(&self, time_ns: u64) -> Option<Finding> {
+        let difference = self.difference().filter(|_| self.trouble.is_none())?;
+        let sentence = format!("The replicas diverged. At the end of the run, {difference}.");
+        Some(Finding {
+            time_ns,
+            ..Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence)
+        })
+    }
+
+    /// Describes how many of the elements whose addition to a set was acknowledged each node lacks.
+    pub fn lacking(&self, events: &[Event]) -> Option<String> {
+        let operations = tribunal_history::operation::pair(events).ok()?;
+        let added = operations
+            .iter()
+            .filter(|operation| operation.function == "add" && operation.ending == Ending::Ok);
+        let added: BTreeSet<String> = added
+            .filter_map(|operation| Some(operation.input.get("value")?.to_string()))
+            .collect();
+        let lacks = self.held.iter().map(|(node, held)| {
+            let lacking = added.difference(held).count();
+            format!("{} on {node}", grouped(lacking as u64))
+        });
+        (!self.held.is_empty()).then(|| {
+            format!(
+                "; missing acknowledged elements: {}",
+                lacks.collect::<Vec<_>>().join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holdings(held: [&[&str]; 3]) -> NodeDumps {
+        let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
+        NodeDumps {
+            held: (1..).map(NodeId).zip(lines).collect(),
+            trouble: None,
+        }
+    }
+
+    #[test]
+    fn replicas_that_differ_are_a_finding_that_names_an_element() {
+        let same = holdings([&["1", "2"], &["1", "2"], &["1", "2"]]);
+        assert_eq!((same.property().verdict, same.finding(0)), (Outcome::Pass, None));
+        assert_eq!(same.property().detail, "2 entries on each node");
+        let differ = holdings([&["1", "2"], &["1"], &["1", "2"]]);
+        assert_eq!(differ.property().verdict, Outcome::Fail);
+        assert_eq!(
+            differ.finding(7).map(|finding| finding.sentence).as_deref(),
+            Some(
+                "The replicas diverged. At the end of the run, n1 has 2 entries, n2 has 1 entry, n3 has 2 entries; 1 is \
+                 missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."
+            )
+        );
+        let silent = NodeDumps {
+            trouble: Some("n2 did not return its data: no".to_owned()),
+            ..differ
+        };
+        assert_eq!((silent.property().verdict, silent.finding(0)), (Outcome::Unknown, None));
+    }
+
+    #[test]
+    fn each_node_is_reported_by_the_acknowledged_elements_that_it_lacks() {
+        let lines = r#"{"format":"tribunal-history","version":3}
+            {"type":"invoke","seq":0,"time_ns":1,"process":0,"node":"n1","function":"add","input":{"value":1}}
+            {"type":"ok","seq":1,"time_ns":2,"process":0,"output":null}
+            {"type":"invoke","seq":2,"time_ns":3,"process":0,"node":"n1","function":"add","input":{"value":2}}
+            {"type":"ok","seq":3,"time_ns":4,"process":0,"output":null}
+            {"type":"invoke","seq":4,"time_ns":5,"process":0,"node":"n1","function":"add","input":{"value":3}}"#;
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), lines).expect("written");
+        let events = tribunal_history::jsonl::read(file.path()).expect("a history");
+        let said = holdings([&["1", "2"], &["1"], &[]]).lacking(&events);
+        assert_eq!(
+            said.as_deref(),
+            Some("; missing acknowledged elements: 0 on n1, 1 on n2, 2 on n3")
+        );
+    }
+}

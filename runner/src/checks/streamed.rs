@@ -1,0 +1,312 @@
+//! Checks histories that are too long to be held in memory, while their file is read, if possible.
+//!
+//! Only the events that a report draws are kept: faults, incarnations and leaders. Operations are counted and dropped.
+//! No linearization is kept, so none is replayed. If something is violated, or a key cannot be followed to its end, the
+//! history is held after all, and checked like any other.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use tribunal_checker::revisions::LongHistory;
+use tribunal_checker::{Consistency, Judgement, Options, online, transactions};
+use tribunal_history::report::FunctionCounts;
+use tribunal_history::{Event, Outcome, ProcessId, Value};
+use tribunal_reports::Counting;
+
+use crate::support::{counted, grouped};
+
+/// Largest number of events of a history that is held.
+pub const EVENTS_HELD_MAX: u64 = 100_000;
+
+#[doc(hidden)]
+pub use self::check as judge;
+#[doc(hidden)]
+pub use self::check_etcd as judge_etcd;
+#[doc(hidden)]
+pub use self::check_transactions as judge_transactions;
+
+/// Name of the engine in the verdict of such a history.
+pub const ENGINE: &str = "online";
+
+/// The result of checking a history while it is read.
+pub enum StreamingResult {
+    /// The history is valid, or, if it has transactions, decided in any way.
+    Holds(Box<StreamedHistory>),
+    /// The history is invalid; the key is that of the first violation.
+    Violated(Option<String>),
+    /// Undecided: histories of this kind cannot be checked so, or the responses leave too much open.
+    Open,
+}
+
+#[doc(hidden)]
+pub use StreamingResult as Followed;
+
+/// The parts of a valid history that are kept.
+pub struct StreamedHistory {
+    /// The events that are not part of operations.
+    pub marks: Vec<Event>,
+    /// The counts.
+    pub counted: HistoryCounts,
+    /// The verdict that the history is valid, with its counts.
+    pub judgement: Judgement,
+}
+
+#[doc(hidden)]
+pub use StreamedHistory as Streamed;
+
+/// Counts of a history.
+pub struct HistoryCounts {
+    /// The counts of operations by function.
+    pub functions: Vec<FunctionCounts>,
+    /// Number of concurrent clients.
+    pub clients: usize,
+    /// Number of nodes that got requests, as far as is known.
+    pub nodes: usize,
+    /// The time of the last event.
+    pub end_ns: u64,
+}
+
+#[doc(hidden)]
+pub use HistoryCounts as Counted;
+
+impl HistoryCounts {
+    /// Counts a history that is held.
+    pub fn of(events: &[Event]) -> Self {
+        let mut counting = Counting::default();
+        for event in events {
+            counting.event(event);
+        }
+        Self::finish(counting, events.last().map_or(0, Event::time_ns))
+    }
+
+    fn finish(counting: Counting, end_ns: u64) -> Self {
+        Self {
+            clients: counting.clients(),
+            nodes: counting.nodes(),
+            functions: counting.finish(),
+            end_ns,
+        }
+    }
+
+    /// Returns the number of operations.
+    pub fn operations(&self) -> u64 {
+        self.functions.iter().map(FunctionCounts::total).sum()
+    }
+}
+
+/// Returns the operations on one key with all events that are
+/// not part of operations, and the counts of the whole history.
+pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> Result<(Vec<Event>, HistoryCounts), E> {
+    let (mut kept, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let mut open: BTreeSet<ProcessId> = BTreeSet::new();
+    for event in events {
+        let event = event?;
+        counting.event(&event);
+        end_ns = event.time_ns();
+        let is_kept = match &event {
+            Event::Invoke(invocation) => {
+                invocation.input.get("key").and_then(Value::as_text) == Some(key) && open.insert(invocation.process)
+            }
+            Event::Ok(end) | Event::Fail(end) | Event::Info(end) => open.remove(&end.process),
+            _ => true,
+        };
+        if is_kept {
+            kept.push(event);
+        }
+    }
+    Ok((kept, HistoryCounts::finish(counting, end_ns)))
+}
+
+/// Checks a history while it is read, by the requested model or else by that of the specification.
+pub fn check<E>(
+    specification: &str,
+    requested: Option<Consistency>,
+    events: impl Iterator<Item = Result<Event, E>>,
+) -> Result<StreamingResult, E> {
+    let is_followed = requested.is_none_or(|model| model == Consistency::Linearizable);
+    let Some(mut follow) = online::follow(specification).filter(|_| is_followed) else {
+        return Ok(StreamingResult::Open);
+    };
+    let (mut marks, mut counting) = (Vec::new(), Counting::default());
+    let mut end_ns = 0;
+    for event in events {
+        let event = event?;
+        end_ns = event.time_ns();
+        counting.event(&event);
+        match follow.event(&event) {
+            Ok(None) => {}
+            Ok(Some(violation)) => return Ok(StreamingResult::Violated(violation.key)),
+            Err(_) => return Ok(StreamingResult::Open),
+        }
+        match event {
+            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {}
+            _ => marks.push(event),
+        }
+    }
+    let followed = follow.followed();
+    if followed.given_up > 0 || followed.reads == 0 {
+        return Ok(StreamingResult::Open);
+    }
+    let counted_all = HistoryCounts::finish(counting, end_ns);
+    let sum = |of: fn(&FunctionCounts) -> u64| counted_all.functions.iter().map(of).sum::<u64>();
+    let (operations, failed, indeterminate) = (
+        sum(FunctionCounts::total),
+        sum(|count| count.fail),
+        sum(|count| count.info),
+    );
+    let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+    let detail = format!(
+        "{} on {} ({} observed a value, {} indeterminate, {} failed); checked as a stream because the history \
+         has more than {} events, so no linearization was verified by replay",
+        counted(whole(operations), "operation"),
+        counted(followed.keys, "key"),
+        grouped(followed.reads),
+        grouped(indeterminate),
+        grouped(failed),
+        grouped(EVENTS_HELD_MAX),
+    );
+    let judgement = Judgement {
+        outcome: Outcome::Pass,
+        consistency: Consistency::Linearizable,
+        specification: specification.to_owned(),
+        partitions: followed.keys,
+        operations: whole(operations),
+        reads: whole(followed.reads),
+        indeterminate: whole(indeterminate),
+        failed: whole(failed),
+        certificates_verified: 0,
+        steps: 0,
+        engine: ENGINE.to_owned(),
+        detail,
+        findings: Vec::new(),
+    };
+    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
+        marks,
+        counted: counted_all,
+        judgement,
+    })))
+}
+
+/// Checks a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
+pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<StreamingResult, E> {
+    let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let mut long = LongHistory::default();
+    for event in events {
+        let event = event?;
+        end_ns = event.time_ns();
+        counting.event(&event);
+        match event {
+            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {
+                if long.event(event).is_err() {
+                    return Ok(StreamingResult::Open);
+                }
+            }
+            _ => marks.push(event),
+        }
+    }
+    Ok(match long.finish(options) {
+        Ok(Some(judgement)) => StreamingResult::Holds(Box::new(StreamedHistory {
+            marks,
+            counted: HistoryCounts::finish(counting, end_ns),
+            judgement,
+        })),
+        // The check of the whole history says what is wrong.
+        Ok(None) | Err(_) => StreamingResult::Open,
+    })
+}
+
+/// Checks a history of transactions while it is read: the events `first`, and then the `rest`.
+pub fn check_transactions<E>(
+    mut long: transactions::LongHistory,
+    first: &[Event],
+    rest: impl Iterator<Item = Result<Event, E>>,
+) -> Result<StreamingResult, E> {
+    let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let first = first.iter().map(|event| Ok(Cow::Borrowed(event)));
+    for event in first.chain(rest.map(|event| event.map(Cow::Owned))) {
+        let event = event?;
+        end_ns = event.time_ns();
+        counting.event(&event);
+        if long.event(&event).is_err() {
+            return Ok(StreamingResult::Open);
+        }
+        if !matches!(
+            *event,
+            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_)
+        ) {
+            marks.push(event.into_owned());
+        }
+    }
+    let Ok(Some(judgement)) = long.finish(&marks, &Options::default()) else {
+        return Ok(StreamingResult::Open);
+    };
+    let counted = HistoryCounts::finish(counting, end_ns);
+    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
+        marks,
+        counted,
+        judgement,
+    })))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::jsonl::{Reader, Writer, read};
+
+    use super::*;
+
+    const HEAD: &str = r#"{"type":"phase","seq":0,"time_ns":1,"phase":"safety"}
+{"type":"invoke","seq":1,"time_ns":1000,"process":0,"node":"n1","function":"write","input":{"key":"x","value":1}}
+{"type":"ok","seq":2,"time_ns":5000,"process":0}
+{"type":"invoke","seq":3,"time_ns":6000,"process":2,"node":"n1","function":"write","input":{"key":"x","value":2}}
+{"type":"invoke","seq":4,"time_ns":7000,"process":1,"node":"n2","function":"read","input":{"key":"x"}}
+"#;
+
+    fn check_history(output: &str) -> StreamingResult {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("history.jsonl");
+        let header = Writer::new(Vec::new())
+            .expect("a header")
+            .into_inner()
+            .expect("flushed");
+        let header = String::from_utf8(header).expect("text");
+        let end = format!(r#"{{"type":"ok","seq":5,"time_ns":9000,"process":1,"output":{output}}}"#);
+        std::fs::write(&path, format!("{header}{HEAD}{end}\n")).expect("a file");
+        assert_eq!(read(&path).expect("a history").len(), 6);
+        let mut reader = Reader::open(&path).expect("opens");
+        let events = std::iter::from_fn(|| reader.next_event().transpose());
+        check("register", None, events).expect("it can be read")
+    }
+
+    #[test]
+    fn a_history_that_holds_is_counted_and_forgotten() {
+        let StreamingResult::Holds(streamed) = check_history("1") else {
+            panic!("it holds");
+        };
+        assert_eq!(streamed.marks.len(), 1);
+        let counts = streamed.counted.functions.iter();
+        let reported: Vec<(&str, u64, u64, Option<[u64; 3]>)> = counts
+            .map(|count| (count.function.as_str(), count.ok, count.info, count.latency_us))
+            .collect();
+        let expected = [("read", 1, 0, Some([2, 2, 2])), ("write", 1, 1, Some([4, 4, 4]))];
+        assert_eq!(reported, expected);
+        let judgement = streamed.judgement;
+        let numbers = (
+            judgement.partitions,
+            judgement.operations,
+            judgement.reads,
+            judgement.indeterminate,
+        );
+        assert_eq!((judgement.outcome, numbers), (Outcome::Pass, (1, 3, 1, 1)));
+    }
+
+    #[test]
+    fn one_that_does_not_hold_is_left_to_the_judge() {
+        for (output, what) in [("null", "a stale read"), ("3", "a value that nobody wrote")] {
+            let followed = check_history(output);
+            assert!(
+                matches!(&followed, StreamingResult::Violated(Some(key)) if key == "x"),
+                "{what}"
+            );
+        }
+    }
+}

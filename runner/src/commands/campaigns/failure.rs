@@ -1,0 +1,127 @@
+//! Fingerprints of failures, equal under every seed: property, class, shape of the counterexample, faults.
+//!
+//! Two runs with the same defect differ in keys, clients, times and the number of operations
+//! in their counterexamples. They have in common the property that is violated, the way in
+//! which it is violated, and whether a read or an update shows it. The faults are those
+//! requested for the run, since it is chance which of them was active when a client noticed.
+//!
+//! An invariant of the protocol identifies the defect, so the first one that was violated names the failure. Where none
+//! is checked, the first finding of the report does, which is the clearest. The others may be symptoms of the same
+//! failure, and differ from seed to seed, so each of them refers to the one that it was seen with.
+
+use std::collections::BTreeSet;
+
+use itertools::Itertools as _;
+use tribunal_history::campaign::Failure;
+use tribunal_history::reason::{Dependency, WatchViolation};
+use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
+
+use super::file::plain;
+use crate::checks::evidence::ACKNOWLEDGED;
+
+/// Returns the failures of a run with the faults `nemesis`, each once.
+pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
+    let mut failures = Vec::new();
+    let mut ids = BTreeSet::new();
+    let mut first: Option<String> = None;
+    let mut add = |parts: &[&str], property: &str, class, sentence: &str, is_symptom: bool| {
+        let id = parts.iter().filter(|part| !part.is_empty()).join("/");
+        let after = first.clone().filter(|first| is_symptom && *first != id);
+        if is_symptom {
+            first.get_or_insert_with(|| id.clone());
+        }
+        if ids.insert(id.clone()) {
+            failures.push(Failure {
+                id,
+                property: property.to_owned(),
+                class,
+                sentence: sentence.to_owned(),
+                after,
+            });
+        }
+    };
+    let faults = plain(nemesis);
+    let mut findings: Vec<&Finding> = report.findings.iter().collect();
+    findings.sort_by_key(|finding| match finding.class {
+        AnomalyClass::BrokenPromise => (false, finding.time_ns),
+        _ => (true, 0),
+    });
+    for finding in findings {
+        let class = report
+            .properties
+            .iter()
+            .find(|property| property.id == finding.property);
+        let class = class.map_or(PropertyClass::Safety, |property| property.class);
+        let parts = [
+            &finding.property,
+            finding.class.name(),
+            revealing_operation(finding),
+            &faults,
+        ];
+        add(&parts, &finding.property, class, &finding.sentence, true);
+    }
+    for property in report.properties.iter().filter(|property| is_failure(property)) {
+        if report.findings.iter().any(|finding| finding.property == property.id) {
+            continue;
+        }
+        let class = match property.verdict {
+            Outcome::Error => PropertyClass::Harness,
+            _ => property.class,
+        };
+        let sentence = tribunal_reports::failure(property);
+        // Lost writes show in findings too, but a node that crashes is a failure of its own.
+        let is_symptom = property.id == ACKNOWLEDGED;
+        let file = source_file(&property.detail).unwrap_or_default();
+        add(
+            &[&property.id, &file, &faults],
+            &property.id,
+            class,
+            &sentence,
+            is_symptom,
+        );
+    }
+    failures
+}
+
+/// Returns true if a failure is named by an invariant of the protocol.
+/// Two such failures are two defects, even if clients see the same.
+pub(super) fn names_invariant(id: &str) -> bool {
+    id.split('/').nth(1) == Some(AnomalyClass::BrokenPromise.name())
+}
+
+/// Returns true if a verdict is an error or a failure. Too little coverage is no
+/// failure of the system, and other runs may make up for it.
+fn is_failure(property: &Property) -> bool {
+    match property.verdict {
+        Outcome::Error => true,
+        Outcome::Fail => property.class != PropertyClass::Coverage,
+        Outcome::Pass | Outcome::Unknown | Outcome::Vacuous => false,
+    }
+}
+
+/// Returns the kind of operation that shows a finding: a read, or an
+/// update that took effect on lost state. Empty if no operation shows it.
+fn revealing_operation(finding: &Finding) -> &'static str {
+    let blocked = finding
+        .blocked
+        .first()
+        // Cycles and watches had their IDs before their findings marked an operation.
+        .filter(|blocked| Dependency::parse(&blocked.why).is_none() && WatchViolation::parse(&blocked.why).is_none())
+        .and_then(|blocked| finding.operations.get(blocked.operation));
+    match blocked.or(finding.operations.last()) {
+        None => "",
+        Some(shown) if ["read", "get", "range"].contains(&shown.function.as_str()) => "read",
+        Some(_) => "update",
+    }
+}
+
+/// Returns the source file of a panic that a text mentions, without the line, which moves with every change.
+fn source_file(text: &str) -> Option<String> {
+    let end = text.find(".rs:")?;
+    let begin = text[..end]
+        .rfind(|c: char| c.is_whitespace() || "'\"(".contains(c))
+        .map_or(0, |before| before + 1);
+    let path = text.get(begin..end)?;
+    let name = path.rsplit('/').next().filter(|name| !name.is_empty())?;
+    Some(format!("{}_rs", plain(name)))
+}

@@ -1,0 +1,155 @@
+//! Resolves the flags in a campaign file to checked settings of
+//! runs, and reports errors with their position in the file.
+
+use std::ops::Range;
+
+use clap::Args as _;
+use itertools::Itertools as _;
+use tribunal_history::campaign::CampaignCase;
+use tribunal_history::names::UnknownName;
+
+use super::cases::Combination;
+use super::document::RunsTable;
+use super::file::{CampaignFile, FileError};
+use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
+use crate::config::{Registry, RunConfig};
+
+/// Flags of `tribunal run` that only the campaign may set, and `url`, because the results of a campaign quote its file.
+pub(crate) const RESERVED: [&str; 12] = [
+    "url",
+    "seed",
+    "name",
+    "runs-dir",
+    "from",
+    "repeat",
+    "fail-on",
+    "expect-fail",
+    "json",
+    "open",
+    "trace",
+    "help",
+];
+
+/// A case that can be run.
+#[derive(Debug)]
+pub(super) struct Case {
+    /// Settings, without a seed.
+    pub settings: RunConfig,
+    /// True if it runs in virtual time.
+    pub is_simulated: bool,
+    usage: SettingUsage,
+}
+
+/// Checks every setting and every combination.
+pub(super) fn resolve(
+    file: &CampaignFile,
+    combinations: &[Combination<'_>],
+    cases: &[CampaignCase],
+) -> Result<Vec<Case>, FileError> {
+    check_flags(file)?;
+    let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
+        case_of(&case.flags, &case.name)
+            .map_err(|message| file.source.error(&error_span(combination, &case.name), message))
+    });
+    resolved.collect()
+}
+
+/// Returns the settings that have no effect on any case of their table.
+pub(super) fn ignored(file: &CampaignFile, combinations: &[Combination<'_>], cases: &[Case]) -> Vec<IgnoredSetting> {
+    let tables = (1..).zip(&file.blocks).flat_map(|(number, block)| {
+        let mut usage = SettingUsage::default();
+        for (combination, case) in combinations.iter().zip(cases) {
+            if std::ptr::eq(combination.block, block) {
+                usage.merge(&case.usage);
+            }
+        }
+
+        let table = format!("[[runs]] table {number}");
+        usage.ignored().into_iter().map(move |setting| setting.in_table(&table))
+    });
+    tables.unique().collect()
+}
+
+/// Returns the names of the flags that a campaign file can set, with their aliases.
+pub(super) fn flags() -> Vec<String> {
+    let command = RunConfig::augment_args(clap::Command::new("run"));
+    let names = command.get_arguments().flat_map(|arg| {
+        arg.get_long()
+            .into_iter()
+            .chain(arg.get_all_aliases().unwrap_or_default())
+    });
+    names
+        .filter(|name| !RESERVED.contains(name))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Checks each value separately, like the command line does.
+fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
+    for setting in file.blocks.iter().flat_map(|block| &block.settings) {
+        if RESERVED.contains(&setting.flag.as_str()) {
+            let message = match setting.flag.as_str() {
+                "seed" => "the campaign chooses the seeds; set how many, as in seeds = 3".to_owned(),
+                "url" => {
+                    "a campaign records its file, so it cannot have a URL; use a system file with `endpoints` and `api`"
+                        .to_owned()
+                }
+                flag => format!("{flag} cannot be set in a campaign file"),
+            };
+            return Err(file.source.error(&setting.at, message));
+        }
+        if !flags().contains(&setting.flag) {
+            let known = flags()
+                .into_iter()
+                .chain(RunsTable::KEYS.iter().map(ToString::to_string));
+            return Err(file
+                .source
+                .error(&setting.at, UnknownName::new("key", &setting.flag, known)));
+        }
+        for (value, at) in &setting.values {
+            // Some flags are valid only in a crash test. Whether the table has one is checked with its combinations.
+            let words = ["--crash-test".to_owned(), setting.word(value)];
+            if let Err(error) = RunConfig::parse_words(words.into_iter().unique()) {
+                return Err(file.source.error(at, in_one_line(&error.to_string())));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Formats an error of clap without the usage of a command, which the user did not type.
+fn in_one_line(text: &str) -> String {
+    let text = text
+        .lines()
+        .map(str::trim)
+        .take_while(|line| !line.starts_with("Usage:"))
+        .filter(|line| !line.is_empty() && !line.starts_with("For more information"))
+        .join("; ");
+    text.strip_prefix("error: ").unwrap_or(&text).to_owned()
+}
+
+/// Checks the flags of a case.
+fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
+    let own = [format!("--name={name}")];
+    let settings =
+        RunConfig::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
+    let test = settings.with_seed(1).test(&Registry::default());
+    let test = test.map_err(|error| format!("{error:#}"))?;
+    Ok(Case {
+        usage: SettingUsage::of(&settings, &test.spec),
+        settings,
+        is_simulated: test.has_virtual_time(),
+    })
+}
+
+/// Returns the position of an error in the file: the value without
+/// which the other ones are valid, or else the whole table.
+fn error_span(combination: &Combination<'_>, name: &str) -> Range<usize> {
+    let guilty = (0..combination.chosen.len())
+        .rev()
+        .find(|index| case_of(&combination.words_without(Some(*index)), name).is_ok());
+    match guilty.and_then(|index| combination.chosen.get(index)) {
+        Some((setting, value)) => setting.values[*value].1.clone(),
+        None => combination.block.at.clone(),
+    }
+}

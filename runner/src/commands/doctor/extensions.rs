@@ -1,0 +1,122 @@
+//! Tests the workloads, models and checks that a system file defines, each in a short run without faults.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use tribunal_history::text::listed;
+use tribunal_history::{Outcome, Property, PropertyClass, Report};
+use tribunal_workload::MORE_WORKLOADS;
+use tribunal_world_process::SystemFile;
+
+use super::Status;
+use crate::config::extensions::Extensions;
+use crate::config::{Registry, RunConfig};
+use crate::execution::Quiet;
+use crate::support::threads::block_on_until;
+use crate::verdict::outcome::ExitPolicy;
+
+/// Length of each run: some hundred operations at the default rate.
+const TIME_LIMIT: &str = "2s";
+
+/// Runs every workload that the file defines or adds a check to. Returns the number of problems, or `None` if it was
+/// interrupted.
+pub(super) fn check(
+    file: &SystemFile,
+    op_timeout: Duration,
+    runs_dir: &Path,
+    interrupted: &AtomicBool,
+    on_step: &dyn Fn(Status, &str),
+) -> anyhow::Result<Option<u32>> {
+    let extensions = Extensions::load(file, &Registry::default())?;
+    let built_in = file.functions_by_name();
+    // `doctor` has no steps of its own for these, so only a run tests their functions.
+    let needs_run = |name: &str| MORE_WORKLOADS.iter().any(|(workload, _)| *workload == name);
+    let extended = built_in.iter().map(|(name, _)| *name);
+    let extended = extended.filter(|name| needs_run(name) || !extensions.is_empty_for(name));
+    let mut count = 0;
+    for name in extensions.workload_names().chain(extended) {
+        let mut settings = RunConfig::parse_words([
+            format!("--system={}", file.path.display()),
+            format!("--workload={name}"),
+            format!("--op-timeout={}", humantime::format_duration(op_timeout)),
+            format!("--time-limit={TIME_LIMIT}"),
+            "--nemesis=none".to_owned(),
+            "--name=doctor".to_owned(),
+        ])?;
+        settings.write_into(runs_dir.to_owned());
+        let test = match settings.test(&Registry::default()) {
+            Ok(test) => test,
+            Err(error) => {
+                on_step(Status::Wrong, &format!("{name}: {error}"));
+                count += 1;
+                continue;
+            }
+        };
+        let policy = ExitPolicy::default();
+        let run = async {
+            anyhow::Ok(
+                test.run_processes(&policy, &Quiet, Box::pin(std::future::pending()))
+                    .await?,
+            )
+        };
+        let Some((report, dir)) = block_on_until(interrupted, run)? else {
+            return Ok(None);
+        };
+        let mut functions = extensions.functions(name);
+        let claimed = built_in
+            .iter()
+            .filter(|(workload, _)| *workload == name && needs_run(name));
+        functions.extend(claimed.flat_map(|(_, functions)| functions).map(String::as_str));
+        let problems = problems(&report, functions);
+        if problems.is_empty() {
+            let checks = report
+                .properties
+                .iter()
+                .filter(|property| property.class == PropertyClass::Safety);
+            let titles: Vec<String> = checks.map(|property| format!("{:?}", property.title)).collect();
+            on_step(Status::Ok, &format!("{name}: a short run passes {}", listed(&titles)));
+        }
+        for problem in problems {
+            on_step(
+                Status::Wrong,
+                &format!("{name}: {problem} ({}/report.html)", dir.display()),
+            );
+            count += 1;
+        }
+    }
+    Ok(Some(count))
+}
+
+/// Returns what went wrong in a run. Missing coverage is expected in one that is so short, except that each of the
+/// `functions` must have succeeded.
+fn problems(report: &Report, functions: BTreeSet<&str>) -> Vec<String> {
+    let is_wrong = |property: &&Property| {
+        property.class != PropertyClass::Coverage && !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous)
+    };
+    let mut problems: Vec<String> = report
+        .properties
+        .iter()
+        .filter(is_wrong)
+        .map(|property| {
+            // The finding shows what was recorded next to what was expected, which exposes a wrong model.
+            let finding = report.findings.iter().find(|finding| finding.property == property.id);
+            finding.map_or(&property.detail, |finding| &finding.sentence).clone()
+        })
+        .collect();
+    if problems.is_empty() {
+        problems.extend(functions.into_iter().filter_map(|function| {
+            match report.operations.iter().find(|counts| counts.function == function) {
+                None => Some(format!(
+                    "no `{function}` was sent; do the responses have the fields that `last` names?"
+                )),
+                Some(counts) if counts.ok == 0 => {
+                    Some(format!("no `{function}` succeeded in {} attempts", counts.total()))
+                }
+                Some(_) => None,
+            }
+        }));
+    }
+    problems
+}

@@ -1,0 +1,540 @@
+//! Tests a system file, its programs and its client, and explains what is wrong.
+//!
+//! Each step needs the ones before it, so the steps that a failure prevents are left out. Every write has a key or an
+//! element of its own, so a value that is read later identifies its write.
+#![expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail};
+use tribunal_clients::BuiltInClient;
+use tribunal_history::{Fault, NodeId, Select, Value};
+use tribunal_nemesis::Target as _;
+use tribunal_workload::{
+    Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
+};
+use tribunal_world_process::cluster::StartOptions;
+use tribunal_world_process::network::try_private_network;
+use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError, Timeouts};
+use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
+
+use crate::backend::process::start_notices::with_notices;
+use crate::config::extensions::Extensions;
+use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
+use crate::output::run_dir::RunDir;
+use crate::support::threads::block_on_until;
+use crate::support::{STAMP, counted};
+
+/// Number of failures before its first request after which a client is given up.
+const TRIES: u32 = 3;
+
+/// The result of one step of [`check_system`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// The step succeeded.
+    Ok,
+    /// The step found a problem.
+    Wrong,
+    /// The step does not apply to this system.
+    Skipped,
+    /// The step takes long, and has no result yet.
+    Waiting,
+    /// The system file asks for something that this machine cannot provide.
+    Unavailable,
+}
+
+/// The result of [`check_system`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// Number of problems.
+    pub problems: u32,
+    /// Number of requests of the system file that this machine cannot meet.
+    pub unavailable: u32,
+    /// The run directory, which has the logs of nodes and clients.
+    pub dir: PathBuf,
+}
+
+/// Reads and validates a system file, including its workloads and checks.
+///
+/// # Errors
+/// Returns the first mistake in the file, or an error if it has no workload to run.
+pub fn load_system(path: &Path) -> Result<SystemFile, SystemFileError> {
+    let file = SystemFile::load(path)?;
+    file.require_installed()?;
+    if Extensions::load(&file, &crate::config::Registry::default())?
+        .workload_names()
+        .next()
+        .is_none()
+    {
+        file.require_functions()?;
+    }
+    Ok(file)
+}
+
+/// Checks every table of a system file. Unlike [`load_system`], it needs none of the system's programs.
+///
+/// # Errors
+/// Returns the first mistake in the file.
+pub fn validate_system(path: &Path) -> Result<(), SystemFileError> {
+    Extensions::load(&SystemFile::load(path)?, &crate::config::Registry::default()).map(drop)
+}
+
+/// Starts the system and tests it step by step. `on_step` receives the result and the description of each step.
+/// Returns `None` if it was interrupted.
+///
+/// # Errors
+/// Returns an error if the system does not start or stop.
+pub fn check_system(
+    file: SystemFile,
+    op_timeout: Duration,
+    runs_dir: &Path,
+    interrupted: &AtomicBool,
+    on_step: &dyn Fn(Status, &str),
+) -> anyhow::Result<Option<Diagnosis>> {
+    let file = Arc::new(file);
+    super::ssh::check(&System::File(file.clone()), on_step)?;
+    let unavailable = super::requests::check(&file, on_step)?;
+    let dir = RunDir::create(
+        runs_dir,
+        "doctor",
+        &jiff::Timestamp::now().strftime(STAMP).to_string(),
+        0,
+    )?;
+    let settings = file.details()?.api;
+    let built_in = settings.map(|settings| Arc::new(BuiltInClient::new(settings.api, settings.options, None)));
+    let diagnosis = block_on_until(interrupted, async {
+        let began = Instant::now();
+        let nodes = file.count().unwrap_or(3);
+        let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
+        if NetworkMode::of(&config.system) == Some(NetworkMode::Auto)
+            && let Err(error) = try_private_network(&config.trampoline)
+        {
+            on_step(
+                Status::Ok,
+                &format!("using proxies instead of the private network: {error}"),
+            );
+        }
+        let network = NetworkMode::of(&config.system).unwrap_or_default();
+        let options = StartOptions::default().client(built_in.clone());
+        let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), options);
+        let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
+        let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
+        let took = began.elapsed().as_secs_f64();
+        on_step(
+            Status::Ok,
+            &format!("started {} in {took:.1} s", counted(nodes.into(), "node")),
+        );
+        let mut check = SystemCheck {
+            world: ProcessWorld::new(ToolEnv::new(0), &cluster),
+            cluster: &cluster,
+            file: &file,
+            within: op_timeout,
+            timeouts: file.details()?.timeouts,
+            on_step,
+            clients: 0,
+            problems: 0,
+        };
+        // A built-in client is set up for one workload.
+        let only = file.details()?.api.map(|api| api.options.workload);
+        for workload in file
+            .functions()
+            .keys()
+            .filter(|one| only.as_ref().is_none_or(|only| only == one.name()))
+        {
+            check.workload(*workload).await;
+        }
+        check.leader().await;
+        for (error, times) in cluster.troubles().all() {
+            check.problem(&format!("{error} ({times} times)"));
+        }
+        for exit in cluster.unexpected_exits() {
+            check.problem(&exit.to_string());
+        }
+        let (problems, dir) = (check.problems, dir.path().to_owned());
+        cluster.lost_host().map_or(Ok(()), |error| Err(anyhow!(error)))?;
+        cluster.shutdown().await?;
+        Ok(Diagnosis {
+            problems,
+            unavailable,
+            dir,
+        })
+    });
+    if let Some(client) = built_in {
+        crate::support::threads::block_on(client.tear_down())?;
+    }
+    let diagnosis = diagnosis?;
+    let Some(diagnosis) = diagnosis.clone().filter(|diagnosis| diagnosis.problems == 0) else {
+        return Ok(diagnosis);
+    };
+    let problems = super::extensions::check(&file, op_timeout, runs_dir, interrupted, on_step)?;
+    Ok(problems.map(|problems| Diagnosis { problems, ..diagnosis }))
+}
+
+/// The outcome of an operation.
+#[derive(Clone, Debug, PartialEq)]
+enum OpResult {
+    Done(Value),
+    Refused(String),
+    Unknown(String),
+}
+
+/// A client and its requests.
+struct TestClient {
+    client: ProcessClient,
+    messages: Messages,
+    within: Duration,
+    timeouts: Timeouts,
+}
+
+impl TestClient {
+    async fn perform(&mut self, op: &Op) -> OpResult {
+        let deadline = Instant::now() + self.timeouts.client;
+        let mut failed = 0;
+        while let Err(failure) = self.client.connect(self.within).await {
+            // A client that only needs more time has not failed.
+            failed += u32::from(!matches!(failure, Failure::NotSent(_)));
+            if Instant::now() > deadline || failed >= TRIES {
+                return OpResult::Unknown(describe(&failure));
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let response = match self.client.call(op.call.clone(), self.within).await {
+            Ok(response) => response,
+            Err(failure) => return OpResult::Unknown(describe(&failure)),
+        };
+        match self.messages.proceed(op, &[response]) {
+            Ok(Next::Done(output)) => OpResult::Done(output),
+            Ok(Next::Failed(cause)) => OpResult::Refused(cause.text),
+            Ok(Next::Ask(..)) => OpResult::Unknown("it would take another request".to_owned()),
+            Err(bad) => OpResult::Unknown(bad.to_string()),
+        }
+    }
+
+    /// Repeats a read while its result is not the expected one, for at most `within`. Returns the last result.
+    async fn read_until(&mut self, read: &Op, within: Duration, is_expected: impl Fn(&Value) -> bool) -> OpResult {
+        let deadline = Instant::now() + within;
+        loop {
+            match self.perform(read).await {
+                OpResult::Done(output) if !is_expected(&output) && Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Repeats an operation until it succeeds, for as long as a store may need to recover.
+    async fn eventually(&mut self, op: &Op) -> anyhow::Result<Value> {
+        let deadline = Instant::now() + recovery_time(&self.timeouts);
+        loop {
+            match self.perform(op).await {
+                OpResult::Done(output) => return Ok(output),
+                OpResult::Refused(why) | OpResult::Unknown(why) if Instant::now() > deadline => bail!(why),
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+}
+
+/// Returns the time limit for a store to serve again after a fault, as in a run.
+fn recovery_time(timeouts: &Timeouts) -> Duration {
+    timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND)
+}
+
+fn describe(failure: &Failure) -> String {
+    match failure {
+        Failure::NotSent(why) | Failure::Broken(why) | Failure::Indefinite { text: why, .. } => why.clone(),
+        Failure::Deadline => "the request timed out".to_owned(),
+        Failure::Status { message, .. } => message.clone(),
+    }
+}
+
+struct SystemCheck<'a> {
+    world: ProcessWorld<'a>,
+    cluster: &'a Cluster,
+    file: &'a SystemFile,
+    within: Duration,
+    timeouts: Timeouts,
+    /// Number of clients so far, which gives each its own number and its own values.
+    clients: u32,
+    problems: u32,
+    on_step: &'a dyn Fn(Status, &str),
+}
+
+impl SystemCheck<'_> {
+    fn problem(&mut self, text: &str) {
+        self.problems += 1;
+        (self.on_step)(Status::Wrong, text);
+    }
+
+    /// Reports the result of a step, and returns true if it succeeded.
+    fn report(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
+        match &result {
+            Ok(()) => (self.on_step)(Status::Ok, step),
+            Err(problem) => self.problem(&format!("{step}: {problem}")),
+        }
+        result.is_ok()
+    }
+
+    fn probe(&mut self, workload: Workload, node: NodeId) -> TestClient {
+        let lane = Lane {
+            index: self.clients,
+            count: 1_000,
+        };
+        self.clients += 1;
+        let settings = MessageSettings {
+            functions: self.file.functions().get(&workload).cloned(),
+            ..MessageSettings::default()
+        };
+        TestClient {
+            client: self.world.honest_client(lane.index, node).for_workload(workload.name()),
+            messages: Messages::new(workload, settings, lane),
+            within: self.within,
+            timeouts: self.timeouts,
+        }
+    }
+
+    /// Checks that the file's `leader` names a node, if it has one.
+    async fn leader(&mut self) {
+        if self.file.leader.is_none() {
+            return;
+        }
+        let (mut target, deadline) = (self.cluster.target(), Instant::now() + recovery_time(&self.timeouts));
+        loop {
+            match target.leader().await {
+                Some(node) => return (self.on_step)(Status::Ok, &format!("`leader` names {node}")),
+                None if Instant::now() > deadline => {
+                    return self.problem("`leader` names no node; it must print the leader's name or address");
+                }
+                None => tokio::time::sleep(Duration::from_millis(500)).await,
+            }
+        }
+    }
+
+    async fn workload(&mut self, workload: Workload) {
+        let mut nodes = self.cluster.hosts();
+        nodes.retain(|node| self.cluster.serves_clients(*node));
+        if let ClientKind::Etcd(_) = self.file.client {
+            self.report(
+                Ok(()),
+                &format!("{workload}: etcd's API, which `tribunal run` tries itself"),
+            );
+            return;
+        }
+        for node in &nodes {
+            let mut probe = self.probe(workload, *node);
+            let result = match self.await_service(&mut probe, *node).await {
+                Ok(()) => functions(&mut probe, workload, self.file, *node).await,
+                failed => failed,
+            };
+            if !self.report(result, &format!("{workload} through {node}")) {
+                // The next nodes would mostly show the same problem.
+                return;
+            }
+        }
+        if !matches!(workload, Workload::Register | Workload::Set) {
+            return;
+        }
+        let Nodes::Started(_) = self.file.nodes else {
+            (self.on_step)(
+                Status::Skipped,
+                "nodes that are already running are not paused or restarted",
+            );
+            return;
+        };
+        let result = self.refusals(workload, &nodes).await;
+        if self.report(
+            result,
+            &format!("{workload} while a node is paused: rejected requests have no effect"),
+        ) {
+            let result = self.restart(workload, &nodes).await;
+            self.report(result, &format!("{workload} after all nodes were killed and restarted"));
+        }
+    }
+
+    /// Waits until a node serves a read, since a node that is ready may still be electing a leader.
+    async fn await_service(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
+        let deadline = Instant::now() + recovery_time(&self.timeouts);
+        let (read, mut is_first) = (probe.messages.read(&format!("doctor-{node}")), true);
+        while let OpResult::Refused(why) | OpResult::Unknown(why) = probe.perform(&read).await {
+            let is_broken = !self.cluster.troubles().all().is_empty() || !self.cluster.unexpected_exits().is_empty();
+            if is_broken || Instant::now() > deadline {
+                bail!("{} failed: {why}", read.function);
+            }
+            if std::mem::take(&mut is_first) {
+                (self.on_step)(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+
+    /// Writes while each node is paused. A write that is refused must never be visible.
+    async fn refusals(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let mut refused = Vec::new();
+        for paused in nodes {
+            let pause = Fault::Pause {
+                select: Select::Nodes { nodes: vec![*paused] },
+            };
+            let mut target = self.cluster.target();
+            let started = target.start(&pause, &[*paused]).await;
+            let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
+            for node in through {
+                let mut probe = self.probe(workload, node);
+                let key = format!("paused-{paused}-{node}");
+                let write = probe.messages.write(&key);
+                if let OpResult::Refused(why) = probe.perform(&write).await {
+                    refused.push((key, write, why));
+                }
+            }
+            let stopped = target.stop(&pause, &[*paused]).await;
+            started.and(stopped)?;
+        }
+        let mut probe = self.probe(workload, nodes[0]);
+        for (key, write, why) in refused {
+            let read = probe.messages.read(&key);
+            let output = probe.eventually(&read).await?;
+            if shows(&output, value_of(&write)) {
+                bail!(
+                    "{} returned {why:?}, a definite error, but took effect; respond with code 0 unless \
+                     the request certainly has no effect",
+                    write.function
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let mut probe = self.probe(workload, nodes[0]);
+        let write = probe.messages.write("restarted");
+        probe.eventually(&write).await?;
+        let kill = Fault::Kill {
+            select: Select::Nodes { nodes: nodes.to_vec() },
+        };
+        let mut target = self.cluster.target();
+        let killed = target.start(&kill, nodes).await;
+        let started = target.stop(&kill, nodes).await;
+        killed.and(started)?;
+        // A restart may take as long as the first start.
+        let timeout = self.timeouts.start.max(recovery_time(&self.timeouts));
+        target.wait_until_ready(timeout).await?;
+        for node in nodes {
+            let mut probe = self.probe(workload, *node);
+            let read = probe.messages.read("restarted");
+            let output = probe
+                .eventually(&read)
+                .await
+                .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
+            let has_write = |output: &Value| shows(output, value_of(&write));
+            let later = probe.read_until(&read, staleness(self.file, workload), has_write);
+            if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
+                bail!(
+                    "an acknowledged write is missing on {node}; does the store sync before it responds? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
+fn staleness(file: &SystemFile, workload: Workload) -> Duration {
+    let is_weaker = file
+        .guarantees
+        .get(&workload)
+        .is_some_and(|model| model != "linearizable");
+    let recovery = file.details().ok().and_then(|details| details.timeouts.recovery);
+    recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
+}
+
+fn value_of(write: &Op) -> &Value {
+    write.input.get("value").unwrap_or(&Value::Null)
+}
+
+/// Returns true if a read shows a written value: its output is the value, or a list that contains it.
+fn shows(output: &Value, value: &Value) -> bool {
+    match output {
+        Value::List(list) => list.contains(value),
+        other => other == value,
+    }
+}
+
+/// Tests each function of a workload through one node, without concurrent requests.
+async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile, node: NodeId) -> anyhow::Result<()> {
+    let key = format!("doctor-{node}");
+    let done = |op: &Op, answer: OpResult| match answer {
+        OpResult::Done(output) => Ok(output),
+        OpResult::Refused(why) | OpResult::Unknown(why) => Err(anyhow!("{} failed: {why}", op.function)),
+    };
+    let has = |name: &str| {
+        file.functions()
+            .get(&workload)
+            .is_some_and(|functions| functions.contains(name))
+    };
+    let read = probe.messages.read(&key);
+    let before = done(&read, probe.perform(&read).await)?;
+    if workload == Workload::Register && !before.is_null() {
+        bail!("a key that was never written returned {before}; respond with error 20 or the value null");
+    }
+    let write = probe.messages.write(&key);
+    done(&write, probe.perform(&write).await)?;
+    let (value, number) = (value_of(&write), |value: &Value| value.as_int().unwrap_or_default());
+    let is_right = |after: &Value| match workload {
+        // A stale first read may lack the increments through other nodes.
+        Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),
+        Workload::Counter => number(after) == number(&before) + 1,
+        Workload::UniqueIds | Workload::Append | Workload::Bank => *after != before,
+        _ => shows(after, value),
+    };
+    let after = probe.read_until(&read, staleness(file, workload), is_right).await;
+    let after = done(&read, after)?;
+    if !is_right(&after) {
+        let hint = match (&after, value) {
+            (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
+                ": that is a string, not the number"
+            }
+            _ => "",
+        };
+        bail!(
+            "{} returned {after} after {} of {value}{hint}",
+            read.function,
+            write.function
+        );
+    }
+    if has("ack") {
+        let reply = Reply {
+            output: after,
+            ..Reply::default()
+        };
+        probe.messages.observe(&read, &Completion::Ok(reply));
+        let ack = probe.messages.read(&key);
+        done(&ack, probe.perform(&ack).await)?;
+    }
+    if !has("cas") {
+        return Ok(());
+    }
+    let expect = number(value);
+    let swap = probe.messages.swap(&key, expect);
+    done(&swap, probe.perform(&swap).await)?;
+    // The register holds another value after the first swap, so the same comparison must fail.
+    let again = probe.messages.swap(&key, expect);
+    match probe.perform(&again).await {
+        OpResult::Refused(_) => {}
+        answer => {
+            bail!("a cas whose `from` is not the value must return error 22, not {answer:?}");
+        }
+    }
+    let held = probe.read_until(&read, staleness(file, workload), |held| held == value_of(&swap));
+    let held = done(&read, held.await)?;
+    match held == *value_of(&swap) {
+        true => Ok(()),
+        false => Err(anyhow!("read returned {held} after a cas to {}", value_of(&swap))),
+    }
+}

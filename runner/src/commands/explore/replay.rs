@@ -1,0 +1,123 @@
+//! Replays traces of the model on the bundled store, and reports the first difference.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Instant;
+
+use tribunal_exploration::{Settings, TraceStep, TransitionCover, cover};
+use tribunal_history::text::plural;
+use tribunal_history::{AnomalyClass, Finding, Outcome};
+use tribunal_store::defect::{Defect, Defects};
+
+use super::conform::{Difference, replay, shorten};
+use super::report::{in_one_line, sequence};
+use crate::output::report::ReportWithoutHistory;
+use crate::support::grouped;
+use crate::support::threads::{cores, find_first};
+use crate::verdict::{coverage, safety};
+
+/// Traces that take every transition of the model, to be replayed on the bundled store.
+#[derive(Debug)]
+pub struct Replay {
+    /// Number of traces to replay, spread over all of them. The default is all.
+    pub traces: usize,
+    /// Number of threads. The default is one for each core.
+    pub threads: usize,
+    settings: Settings,
+    defect: Option<Defect>,
+    cover: TransitionCover,
+}
+
+impl Replay {
+    /// Computes the traces within these bounds. `defect` is a bug to plant in the store.
+    ///
+    /// # Errors
+    /// Returns an error if the bounds are out of range.
+    pub fn new(settings: Settings, defect: Option<Defect>) -> anyhow::Result<Self> {
+        let cover = cover(&settings)?;
+        Ok(Self {
+            traces: cover.ways.len(),
+            threads: cores(),
+            settings,
+            defect,
+            cover,
+        })
+    }
+
+    /// Returns all traces, with the numbers of states and transitions.
+    pub fn cover(&self) -> &TransitionCover {
+        &self.cover
+    }
+
+    /// Replays the traces. `on_trace` receives the number of traces that were started before each one. Returns the
+    /// report and the shortest trace to a difference, which is empty if there is none.
+    pub fn run(
+        &self,
+        interrupted: &AtomicBool,
+        on_trace: &(dyn Fn(usize) + Sync),
+    ) -> (ReportWithoutHistory, Vec<TraceStep>) {
+        let (settings, all, transitions) = (&self.settings, self.cover.ways.len(), self.cover.transitions);
+        let wanted = self.traces.min(all);
+        let traces: Vec<_> = (0..wanted)
+            .map(|index| &self.cover.ways[index * all / wanted])
+            .collect();
+        let defects: Defects = self.defect.into_iter().collect();
+        let (started, began) = (jiff::Timestamp::now(), Instant::now());
+        let replayed = AtomicUsize::new(0);
+        let found = find_first(&traces, self.threads, |trace| {
+            if interrupted.load(Ordering::SeqCst) {
+                return None;
+            }
+            on_trace(replayed.fetch_add(1, Ordering::SeqCst));
+            replay(settings.nodes, &defects, trace)
+        });
+        let done = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
+        let difference = found.map(|(_, difference)| shorten(settings, &defects, difference));
+        let is_interrupted = interrupted.load(Ordering::SeqCst);
+        let steps: usize = traces.iter().take(done).map(|trace| trace.len()).sum();
+
+        let is_covered = difference.is_none() && done == all;
+        let [steps, done, all, transitions] = [steps, done, all, transitions].map(|count| grouped(count as u64));
+        let same = format!("the store matched the model in {steps} steps on {done} traces");
+        let (verdict, detail) = match &difference {
+            Some(difference) => (Outcome::Fail, difference.what.clone()),
+            None if is_interrupted => (Outcome::Unknown, same),
+            None => (Outcome::Pass, same),
+        };
+        let properties = vec![
+            safety("store-follows-model", "The store matches the model", verdict, detail),
+            coverage(
+                "transitions-taken",
+                "Every transition of the model was taken",
+                if is_covered { Outcome::Pass } else { Outcome::Vacuous },
+                format!("{done} of {all} traces, which together cover all {transitions} transitions with {settings}"),
+            ),
+        ];
+        let report = ReportWithoutHistory {
+            name: "explore",
+            workload: "traces of the model".to_owned(),
+            system: "the bundled store".to_owned(),
+            nodes: usize::from(settings.nodes),
+            defect: self.defect.map(|defect| defect.name().to_owned()),
+            started,
+            took: began.elapsed(),
+            headline: properties[0].detail.clone(),
+            properties,
+            findings: difference.iter().map(finding).collect(),
+            traces: Vec::from_iter(difference.as_ref().map(|found| Some(sequence(settings, &found.trace)))),
+            interrupted: is_interrupted && difference.is_none(),
+        };
+        (report, difference.map_or_else(Vec::new, |found| found.trace))
+    }
+}
+
+fn finding(difference: &Difference) -> Finding {
+    let sentence = format!(
+        "The store differs from the model after {}: {}",
+        plural(difference.trace.len(), "step"),
+        difference.what
+    );
+    Finding {
+        context: format!("Trace: {}.", in_one_line(&difference.trace)),
+        ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
+    }
+}

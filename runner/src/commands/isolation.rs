@@ -1,0 +1,153 @@
+//! `--isolation all`: runs a test at each isolation level, and counts the anomalies of each.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tribunal_checker::{Consistency, Options};
+use tribunal_clients::{ClientError, Isolation};
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{AnomalyClass, Report, file, jsonl};
+use tribunal_reports::SERVER_PROPERTY;
+use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting};
+
+use crate::backend::Test;
+use crate::config::settings::draw_seed;
+use crate::config::{Registry, RunConfig};
+use crate::output::RunError;
+use crate::output::run_dir::RunDir;
+
+/// The default duration of each level.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The number of findings that are counted. Weak levels have many of a few classes, which must not hide the others.
+const FINDINGS_MAX: usize = 5_000;
+
+/// The tests of one table.
+#[derive(Debug)]
+pub struct IsolationTests {
+    /// One test for each level that the server supports, from the weakest to the strongest.
+    pub tests: Vec<Test>,
+    /// The reason for each level that is left out.
+    pub skipped: Vec<String>,
+}
+
+impl RunConfig {
+    /// Returns a test for each level if the settings have `--isolation all`.
+    ///
+    /// # Errors
+    /// Returns an error if the settings do not fit together, or if the server supports no level.
+    pub fn isolation_tests(&self, registry: &Registry) -> anyhow::Result<Option<IsolationTests>> {
+        if self.isolation.is_none() || self.isolation_level().is_some() {
+            return Ok(None);
+        }
+        let has_transactions = self
+            .workload
+            .as_deref()
+            .is_none_or(|name| ["append", "rw-register"].contains(&name));
+        ensure!(
+            has_transactions,
+            "--isolation all needs the workload append or rw-register"
+        );
+        let mut config = self.with_seed(self.seed.map_or_else(draw_seed, Ok)?);
+        config.workload.get_or_insert_with(|| "append".to_owned());
+        config.time_limit.get_or_insert(TIME_LIMIT);
+        config.nemesis.get_or_insert_with(|| "none".to_owned());
+        let (mut tests, mut skipped) = (Vec::new(), Vec::new());
+        for level in Isolation::ALL {
+            config.isolation = Some(level.name().to_owned());
+            match config.test(registry) {
+                Ok(test) => tests.push(test),
+                Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnsupportedLevel(_))) => {
+                    skipped.push(error.to_string());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        ensure!(!tests.is_empty(), "{}", skipped.join("; "));
+        Ok(Some(IsolationTests { tests, skipped }))
+    }
+}
+
+impl Test {
+    /// Returns the column of this test's finished run. It checks the history again as serializable, which also finds
+    /// the anomalies that the level allows.
+    ///
+    /// # Errors
+    /// Returns an error if the history cannot be read or checked.
+    pub fn isolation_result(&self, report: &Report, dir: &Path) -> anyhow::Result<LevelResult> {
+        let checks = &self.spec.checks;
+        let options = Options {
+            consistency: Some(Consistency::Serializable),
+            findings_max: FINDINGS_MAX,
+            ..checks.options.clone()
+        };
+        let specification = checks.specification().context("the workload has no built-in check")?;
+        let events = jsonl::read(&dir.join("history.jsonl.gz"))?;
+        let mut counts = BTreeMap::<AnomalyClass, usize>::new();
+        for finding in tribunal_checker::judge(specification, &events, &options)?.findings {
+            *counts.entry(finding.class).or_default() += 1;
+        }
+        for finding in &report.findings {
+            counts.entry(finding.class).or_insert(1);
+        }
+        let promise = report
+            .properties
+            .iter()
+            .find_map(|property| Consistency::named(&property.id));
+        let is_violated = report.verdict.outcome == RunOutcome::Violation;
+        let is_forbidden = |class| {
+            // Whether a model forbids `internal` depends on the details, which only the run's own check has seen.
+            let by_class = class != AnomalyClass::Internal && promise.is_some_and(|model| model.forbids(class));
+            is_violated && by_class || report.findings.iter().any(|finding| finding.class == class)
+        };
+        let sighting = |(class, count)| {
+            (
+                class,
+                Sighting {
+                    count,
+                    is_forbidden: is_forbidden(class),
+                },
+            )
+        };
+        let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
+        Ok(LevelResult {
+            level: self
+                .spec
+                .config
+                .isolation_level()
+                .map(Isolation::sql)
+                .unwrap_or_default(),
+            server: server
+                .and_then(|server| server.detail.split("; ").next())
+                .unwrap_or(&report.run.system)
+                .to_owned(),
+            promise: promise.map(Consistency::name).unwrap_or_default().to_owned(),
+            outcome: report.verdict.outcome,
+            committed: report.operations.iter().map(|counts| counts.ok).sum(),
+            anomalies: counts.into_iter().map(sighting).collect(),
+            run: format!(
+                "{}/{}",
+                self.spec.config.name,
+                dir.file_name().unwrap_or_default().display()
+            ),
+        })
+    }
+
+    /// Writes the page of a table next to the runs of its tests, of which this is one. Returns its path.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be written.
+    pub fn write_isolation_page(&self, table: &IsolationTable) -> Result<PathBuf, RunError> {
+        let dir = RunDir::create(
+            &self.spec.config.runs_dir,
+            "isolation",
+            &self.spec.record.started,
+            self.seed(),
+        )?;
+        let path = dir.path().join("isolation.html");
+        file::replace(&path, table.page().as_bytes()).map_err(RunError::write(&path))?;
+        Ok(path)
+    }
+}

@@ -1,0 +1,148 @@
+//! JSON Schemas of the system file and the campaign file, for editors and for the reference in the manual.
+//!
+//! They are derived from the types that parse the files, and the doc comments of those types become the descriptions.
+//! A schema checks keys and types. Only the parser checks how the values fit together.
+
+use std::any::TypeId;
+
+use clap::{Arg, Args as _};
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde_json::{Map, Value, json};
+use tribunal_world_process::system::file::Document as SystemDocument;
+
+use crate::commands::campaigns::{RESERVED, document};
+use crate::config::{RunConfig, extensions, nemesis, search_table};
+
+/// Returns the schema of a system file.
+pub fn system() -> Value {
+    let mut schema = derived::<SystemDocument>();
+    // The runner parses these parts of the file.
+    for mut part in [
+        derived::<extensions::Document>(),
+        derived::<nemesis::tables::Document>(),
+        derived::<search_table::Document>(),
+    ] {
+        properties(&mut schema).append(properties(&mut part));
+    }
+    schema["title"] = json!("Tribunal system file");
+    schema
+}
+
+/// Returns the schema of a campaign file.
+pub fn campaign() -> Value {
+    let mut schema = derived::<document::Document>();
+    let runs = &mut schema["properties"]["runs"]["items"];
+    let mut command = RunConfig::augment_args(clap::Command::new("run"));
+    command.build();
+    for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+        let Some(name) = arg.get_long().filter(|name| !RESERVED.contains(name)) else {
+            continue;
+        };
+        let (meaning, default) = describe_flag(arg);
+        let default = default.map_or_else(String::new, |default| format!(" Default: {default}."));
+        properties(runs).insert(name.to_owned(), setting(arg, meaning + &default));
+        for alias in arg.get_all_aliases().unwrap_or_default() {
+            properties(runs).insert(alias.to_owned(), setting(arg, format!("Another name for `{name}`.")));
+        }
+    }
+    runs["additionalProperties"] = json!(false);
+    schema["title"] = json!("Tribunal campaign file");
+    schema
+}
+
+/// Returns the help of a flag as sentences, and its default.
+#[doc(hidden)]
+pub fn describe_flag(arg: &Arg) -> (String, Option<String>) {
+    let values: Vec<_> = arg
+        .get_default_values()
+        .iter()
+        .map(|value| value.to_string_lossy())
+        .collect();
+    let mut default =
+        (arg.get_action().takes_values() && !values.is_empty()).then(|| format!("`{}`", values.join(",")));
+    let help = arg.get_long_help().or(arg.get_help()).unwrap_or_default().to_string();
+    let paragraphs = help.split("\n\n").map(|paragraph| {
+        let (text, written) = paragraph.split_once(" [default: ").unwrap_or((paragraph, ""));
+        if let Some(written) = written.strip_suffix(']') {
+            default = Some(written.to_owned());
+        }
+        format!("{}.", text.trim_end_matches('.'))
+    });
+    (paragraphs.collect::<Vec<_>>().join(" "), default)
+}
+
+/// Returns the schema of a flag in a `[[runs]]` table, where it takes one value or a list of them.
+fn setting(arg: &Arg, description: String) -> Value {
+    let parsed = arg.get_value_parser().type_id();
+    let is_one_of = |types: &[TypeId]| types.iter().any(|one| parsed == *one);
+    let names: Vec<String> = arg
+        .get_possible_values()
+        .iter()
+        .map(|value| value.get_name().to_owned())
+        .collect();
+    let (title, one) = if !arg.get_action().takes_values() {
+        return json!({ "description": description, "const": true });
+    } else if !names.is_empty() {
+        (format!("`\"{}\"`", names.join("\"` or `\"")), json!({ "enum": names }))
+    } else if is_one_of(&[TypeId::of::<String>()]) {
+        ("string".to_owned(), json!({ "type": "string" }))
+    } else {
+        let is_number = is_one_of(&[
+            TypeId::of::<u16>(),
+            TypeId::of::<u32>(),
+            TypeId::of::<u64>(),
+            TypeId::of::<f64>(),
+        ]);
+        let title = match arg.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
+            Some("TIME") => "time",
+            Some("SIZE") => "size",
+            Some("CLIENTS") => "number or string",
+            _ if is_number => "number",
+            _ => "string",
+        };
+        // Like on the command line, a number can be written as a string.
+        (title.to_owned(), json!({ "type": ["string", "number"] }))
+    };
+    json!({ "title": title, "description": description, "anyOf": [one, { "type": "array", "items": one, "minItems": 1 }] })
+}
+
+fn properties(schema: &mut Value) -> &mut Map<String, Value> {
+    schema["properties"]
+        .as_object_mut()
+        .expect("the schema describes a struct")
+}
+
+/// Derives a schema without references, in the draft that most editors support.
+fn derived<T: JsonSchema>() -> Value {
+    let mut settings = SchemaSettings::draft07();
+    settings.inline_subschemas = true;
+    let settings = settings.with_transform(schemars::transform::RecursiveTransform(adapt_to_toml));
+    settings.into_generator().into_root_schema_for::<T>().to_value()
+}
+
+/// Removes what is specific to JSON and Rust: `null`, formats of numbers, and the line breaks of doc comments.
+fn adapt_to_toml(schema: &mut schemars::Schema) {
+    let Some(schema) = schema.as_object_mut() else { return };
+    for keyword in ["anyOf", "type", "enum"] {
+        let Some(Value::Array(choices)) = schema.get_mut(keyword) else {
+            continue;
+        };
+        choices.retain(|choice| !choice.is_null() && choice != "null" && choice["type"] != "null");
+        match (keyword, choices.clone().as_slice()) {
+            ("type", [only]) => schema["type"] = only.clone(),
+            ("anyOf", [Value::Object(only)]) => {
+                schema.shift_remove("anyOf");
+                for (key, value) in only {
+                    schema.entry(key).or_insert_with(|| value.clone());
+                }
+            }
+            _ => {}
+        }
+    }
+    schema.shift_remove("format");
+    schema.shift_remove("default");
+    if let Some(Value::String(description)) = schema.get_mut("description") {
+        *description = description.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+}

@@ -1,0 +1,302 @@
+//! Makes one test from a seed, and describes it by its features.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde::{Deserialize, Serialize};
+use tribunal_world_process::DiskMode;
+
+use super::aim;
+use super::space::{FaultChoice, SearchSpace};
+use crate::backend::Test;
+use crate::config::search_table::Assumption;
+use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
+use crate::config::{Registry, RunConfig};
+
+/// Number of operations that must succeed in a test with triggers.
+const TRIGGERED_OK_MIN: u64 = 40;
+
+/// etcd's default election timeout. Runs usually have a shorter one.
+const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Something that a test has or lacks. The search reports which features it tried, and which ones a failure needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum TestFeature {
+    Workload(String),
+    Fault(String),
+    Trigger(String),
+    /// A setting of the system, as `NAME=VALUE`.
+    Setting(String),
+    Assumes(Assumption),
+}
+
+/// The settings of a test, with the options of its system apart, so that each can be removed.
+#[derive(Clone, Debug)]
+pub(super) struct TestSettings {
+    pub config: RunConfig,
+    /// Each as `NAME=VALUE`.
+    pub options: Vec<String>,
+}
+
+/// A test of the search.
+#[derive(Clone)]
+pub(super) struct DrawnTest {
+    /// The index of its strategy.
+    pub case: usize,
+    pub settings: TestSettings,
+    pub test: Test,
+    pub features: BTreeSet<TestFeature>,
+}
+
+impl SearchSpace {
+    /// Draws the settings of a test. Those that the user has set stay as they are.
+    pub fn draw(&self, case: usize, seed: u64) -> TestSettings {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        rng.set_stream(case as u64);
+        let mut config = self.base.with_seed(seed);
+        config.name.clone_from(&self.strategies[case].name);
+        (config.fail_fast, config.no_sensitivity) = (true, true);
+        // The choices that matter most take turns, so that a short search reaches each of them.
+        let round = seed / self.shards;
+        let turn = (round + case as u64) % self.workloads.len() as u64;
+        let choice = &self.strategies[case].faults;
+        // The first workload is the system's usual one. Aimed faults are too rare to be spread over all workloads.
+        let is_aimed = choice.is_aimed() && rng.random_bool(0.4);
+        config.workload = Some(self.workloads[if is_aimed { 0 } else { turn as usize }].clone());
+        self.draw_faults(&mut config, choice, round, rng);
+        if self.base.time_limit.is_none() {
+            config.time_limit = config.time_limit.max(Some(self.strategies[case].time_limit_min));
+        }
+        self.draw_load(&mut config, choice, rng);
+        let options = self.draw_cluster(&mut config, choice, rng);
+        TestSettings { config, options }
+    }
+
+    fn draw_faults(&self, config: &mut RunConfig, choice: &FaultChoice, round: u64, rng: &mut ChaCha8Rng) {
+        let mut faults: Vec<String> = match choice {
+            FaultChoice::Subset(faults) => {
+                let count = pick(rng, &[1, 1, 1, 2, 3]);
+                faults.sample(rng, count).cloned().collect()
+            }
+            FaultChoice::Mixed => {
+                // Every mix has a fault that can depose a leader, since the milder ones find little without it.
+                let core = self
+                    .faults
+                    .iter()
+                    .filter(|name| ["kill", "pause", "isolate"].contains(&name.as_str()));
+                let (core, count) = (core.cloned().collect_vec(), pick(rng, &[1, 1, 2, 3]));
+                let others = self.faults.sample(rng, count).cloned().collect_vec();
+                config.overlap = config.overlap.or(pick(rng, &[None, Some(2), Some(2), Some(3)]));
+                core.choose(rng).cloned().into_iter().chain(others).collect()
+            }
+            FaultChoice::Trigger(trigger) => {
+                config.trigger = vec![(*trigger).to_owned()];
+                Vec::new()
+            }
+            FaultChoice::OneTrigger => {
+                let aimed = aim::draw(&self.faults, self.knows_leader, round, rng);
+                config.trigger = vec![aimed.trigger];
+                let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
+                config.nemesis_interval.get_or_insert(Duration::from_millis(interval));
+                aimed.provoked_by.into_iter().collect()
+            }
+            FaultChoice::Fixed(list) => vec![list.clone()],
+        };
+        let is_scheduled = matches!(choice, FaultChoice::Subset(_) | FaultChoice::Mixed);
+        if !matches!(choice, FaultChoice::Fixed(_)) && rng.random_bool(0.5) {
+            let count = pick(rng, &[1, 2, 3]);
+            faults.extend(self.maintenance.sample(rng, count).cloned());
+        }
+        if let FaultChoice::Trigger(_) | FaultChoice::OneTrigger = choice {
+            // Triggers rest while a run is short of operations, and faults matter more here than one test's coverage.
+            config.min_ok.get_or_insert(TRIGGERED_OK_MIN);
+        }
+        if is_scheduled {
+            let interval = pick(rng, &[None, Some(400), Some(700), Some(1_500), Some(3_000)]);
+            config.nemesis_interval = config.nemesis_interval.or(interval.map(Duration::from_millis));
+            if self.adapts_timing && config.nemesis_interval.is_none() {
+                // Some faults then last until the store has failed over, however long that takes.
+                config.fault_timing = Some(FaultTiming::Adaptive);
+            }
+            if config.exclude.is_empty() && self.knows_leader && rng.random_bool(0.1) {
+                // Followers then fall far behind one leader, which a failover would hide.
+                config.exclude = vec!["leader".to_owned()];
+            }
+        }
+        let seconds = match choice {
+            // A scenario takes up to 15 s, and the last one is cut off.
+            FaultChoice::Trigger(_) => pick(rng, &[24, 32]),
+            _ if is_scheduled && config.nemesis_interval.is_some() => pick(rng, &[8, 12, 16]),
+            _ => pick(rng, &[12, 20]),
+        };
+        config.time_limit.get_or_insert(Duration::from_secs(seconds));
+        let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
+        if self.varies_disk {
+            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.85);
+            let needs_volatile = faults.iter().any(|name| needs_volatile_disk(name));
+            let disk = if is_volatile || needs_volatile {
+                DiskMode::Volatile
+            } else {
+                DiskMode::Real
+            };
+            config.disk = Some(disk.name().to_owned());
+        }
+        config.nemesis = Some(fault_list(faults.into_iter().sorted().dedup()));
+    }
+
+    fn draw_load(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) {
+        let (many, fast) = if self.uses_etcd_api { (8, 1_000.0) } else { (3, 600.0) };
+        let mut keys = pick(rng, &[Some(1), Some(3), None, None, Some(100)]);
+        let mut per_node = pick(rng, &[Some(1), None, None, Some(many)]);
+        // Requests cost most of the CPU time, so low rates leave room for more clusters.
+        let mut rate = pick(rng, &[Some(40.0), Some(40.0), Some(100.0), None, Some(600.0)]);
+        let mut read_share = pick(rng, &[None, None, Some(0.2), Some(0.8)]);
+        // Recoveries have two extremes that independent draws would hardly ever combine.
+        match rng.random_range(0..10) {
+            _ if !matches!(choice, FaultChoice::Trigger(_) | FaultChoice::OneTrigger) => {}
+            // A node that was away has a large backlog.
+            0..3 => (per_node, rate, read_share) = (Some(many), Some(fast), Some(0.2)),
+            // A lost write is read before another write replaces it.
+            3..7 => (keys, per_node, rate) = (Some(100), Some(1), Some(40.0)),
+            _ => {}
+        }
+        config.keys = config.keys.or(keys);
+        config.concurrency = config.concurrency.or(per_node.map(PerNode::each));
+        config.rate = config.rate.or(rate);
+        config.read_share = config.read_share.or(read_share);
+        config.load = config.load.or(pick(rng, &[None, None, Some(LoadShape::Bursts)]));
+        if self.uses_etcd_api && config.workload.as_deref() == Some("register") {
+            config.value_bytes = config.value_bytes.or(pick(rng, &[None, None, Some(512), Some(16_384)]));
+            config.delete_share = config.delete_share.or(pick(rng, &[None, None, Some(0.3)]));
+        }
+    }
+
+    /// Draws the size and the settings of the cluster, and returns the options of its system file.
+    fn draw_cluster(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) -> Vec<String> {
+        config.nodes = config.nodes.or(self.table.nodes.choose(rng).copied());
+        if self.takes_etcd_flags {
+            config.nodes = config.nodes.or(pick(rng, &[Some(1), None, None, None, None, Some(5)]));
+            config.snapshot_count = config.snapshot_count.or(pick(rng, &[None, Some(20), Some(200)]));
+            if self.takes_catchup_entries && config.snapshot_count.is_some() {
+                config.snapshot_catchup_entries = config.snapshot_catchup_entries.or(pick(rng, &[None, Some(10)]));
+            }
+        }
+        // With etcd's own timing, its internal retries fall inside a failover. Scenarios would only get slower.
+        let chance = match choice {
+            FaultChoice::Trigger(_) | FaultChoice::OneTrigger => 0.0,
+            FaultChoice::Fixed(_) => 0.6,
+            FaultChoice::Subset(_) | FaultChoice::Mixed => 0.15,
+        };
+        let is_timed = config.election_timeout.is_some() || config.op_timeout.is_some();
+        if self.takes_etcd_flags && !is_timed && rng.random_bool(chance) {
+            config.election_timeout = Some(ETCD_ELECTION_TIMEOUT);
+            config.op_timeout = Some(ETCD_ELECTION_TIMEOUT * 2);
+        }
+        for choices in &self.etcd_flags {
+            let flag = choices.choose(rng).filter(|_| rng.random_bool(0.3));
+            config.etcd_flag.extend(flag.cloned());
+        }
+        let options = self.table.options.iter().filter_map(|(name, values)| {
+            let value = values.choose(rng).filter(|_| rng.random_bool(0.6))?;
+            Some(format!("{name}={value}"))
+        });
+        options.collect()
+    }
+
+    /// Resolves the settings. Returns an error if they do not fit together, or assume more than the system claims.
+    pub fn resolve(&self, case: usize, settings: TestSettings) -> anyhow::Result<DrawnTest> {
+        let mut config = settings.config.clone();
+        if !settings.options.is_empty() {
+            let separator = if config.system().contains(':') { ',' } else { ':' };
+            config.system = Some(format!("{}{separator}{}", config.system(), settings.options.join(",")));
+        }
+        let mut test = config.test(&Registry::default())?;
+        test.spec.omit_ignored_flags();
+        let spec = &test.spec;
+        let applicable = crate::config::nemesis::schedule::plan(spec).applicable();
+        if let Some(kind) = spec.nemesis.kinds.difference(&applicable).next() {
+            anyhow::bail!("a cluster of {} is too small for {kind}", spec.cluster.nodes);
+        }
+        let mut features = BTreeSet::from([TestFeature::Workload(spec.clients.workload.name().to_owned())]);
+        let triggered = spec
+            .nemesis
+            .triggers
+            .triggers
+            .iter()
+            .map(|trigger| trigger.fault.kind());
+        let kinds: BTreeSet<_> = applicable.into_iter().chain(triggered).collect();
+        let faults = kinds
+            .iter()
+            .filter(|kind| **kind != tribunal_history::FaultKind::Recorded)
+            .map(|kind| kind.name());
+        features.extend(
+            faults
+                .chain(spec.nemesis.custom_names())
+                .map(|name| TestFeature::Fault(name.to_owned())),
+        );
+        features.extend(config.trigger.iter().cloned().map(TestFeature::Trigger));
+        features.extend(settings.options.iter().cloned().map(TestFeature::Setting));
+        let flags = config.etcd_flag.iter().skip(self.base.etcd_flag.len());
+        features.extend(flags.cloned().map(TestFeature::Setting));
+        if config.nodes != self.base.nodes {
+            features.insert(TestFeature::Setting(format!("nodes={}", spec.cluster.nodes)));
+        }
+        let mut assumptions: BTreeSet<_> = kinds.iter().filter_map(|kind| Assumption::of(*kind)).collect();
+        if spec.disk().loses_unsynced_writes() && kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group())) {
+            assumptions.insert(Assumption::PowerFailures);
+        }
+        if let Some(assumption) = assumptions.intersection(&self.forbidden).next() {
+            anyhow::bail!("the system does not claim to tolerate {}", assumption.words().1);
+        }
+        features.extend(assumptions.into_iter().map(TestFeature::Assumes));
+        Ok(DrawnTest {
+            case,
+            settings,
+            test,
+            features,
+        })
+    }
+
+    /// Returns the features that a long search tries.
+    pub fn features(&self) -> BTreeSet<TestFeature> {
+        let mut features: BTreeSet<_> = self.workloads.iter().cloned().map(TestFeature::Workload).collect();
+        features.extend(self.faults.iter().cloned().map(TestFeature::Fault));
+        features.extend(self.strategies.iter().filter_map(|strategy| match strategy.faults {
+            FaultChoice::Trigger(trigger) => Some(TestFeature::Trigger(trigger.to_owned())),
+            _ => None,
+        }));
+        features.extend(self.etcd_flags.concat().into_iter().map(TestFeature::Setting));
+        for (name, values) in &self.table.options {
+            features.extend(
+                values
+                    .iter()
+                    .map(|value| TestFeature::Setting(format!("{name}={value}"))),
+            );
+        }
+        if !self.forbidden.contains(&Assumption::PowerFailures) && self.faults.iter().any(|name| name == "kill") {
+            features.insert(TestFeature::Assumes(Assumption::PowerFailures));
+        }
+        features
+    }
+}
+
+/// Returns the value of `--nemesis` for these faults.
+pub(super) fn fault_list(mut faults: impl Iterator<Item = impl std::fmt::Display>) -> String {
+    Some(faults.join(","))
+        .filter(|list| !list.is_empty())
+        .unwrap_or_else(|| "none".to_owned())
+}
+
+fn needs_volatile_disk(name: &str) -> bool {
+    let mut kinds = tribunal_history::FaultKind::ALL.iter();
+    kinds.any(|kind| kind.name() == name && crate::config::resolve::needs_volatile_disk(kind))
+}
+
+fn pick<T: Copy>(rng: &mut ChaCha8Rng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
+}

@@ -1,0 +1,158 @@
+//! The order of the tests. Strategies take turns, and tests that would only repeat a known failure are mostly skipped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::anyhow;
+use itertools::Itertools as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::Search;
+use super::draw::{DrawnTest, TestFeature, TestSettings};
+use super::journal::TestEntry;
+use crate::commands::campaigns::cases::runs;
+
+/// Number of draws in a row that may be skipped or invalid. The last valid one then runs anyway.
+const DRAWS_MAX: usize = 200;
+
+/// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
+const SKIP_MAX: f64 = 0.97;
+
+/// Chooses the next test.
+pub(super) struct TestOrder {
+    /// For each strategy, the seeds that are left, the next one last.
+    seeds: Vec<Vec<u64>>,
+    /// For each strategy, the number of its turns so far.
+    turns: Vec<u32>,
+    risks: FailureRisks,
+    rng: ChaCha8Rng,
+}
+
+impl TestOrder {
+    /// Creates the order for a search that continues after the `earlier` tests.
+    pub fn new(search: &Search, earlier: &[TestEntry]) -> Self {
+        let cases = search.plan.cases.len();
+        let mut order = Self {
+            seeds: vec![Vec::new(); cases],
+            turns: vec![0; cases],
+            risks: FailureRisks::default(),
+            rng: ChaCha8Rng::seed_from_u64(search.plan.block),
+        };
+        let mut last = vec![0; cases];
+        for test in earlier.iter().filter(|test| test.case < cases) {
+            last[test.case] = last[test.case].max(test.seed);
+            order.turns[test.case] += 1;
+            order.learn(test);
+        }
+        for (case, seed) in runs(&search.plan).filter(|(case, seed)| *seed > last[*case]) {
+            order.seeds[case].push(seed);
+        }
+        order.seeds.iter_mut().for_each(|seeds| seeds.reverse());
+        order
+    }
+
+    pub fn learn(&mut self, test: &TestEntry) {
+        self.risks.add(&test.features, &test.failures);
+    }
+
+    /// Returns the next test, with the changes that `adjust` makes to its settings.
+    pub fn next(
+        &mut self,
+        search: &Search,
+        adjust: &dyn Fn(TestSettings) -> TestSettings,
+    ) -> anyhow::Result<DrawnTest> {
+        let mut last = Err(anyhow!("the search has used all of its seeds; start another one"));
+        for _ in 0..DRAWS_MAX {
+            // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.
+            let due = |case: &usize| {
+                (u64::from(self.turns[*case]) * 2 + 1) * 60 / u64::from(search.space.strategies[*case].weight)
+            };
+            let open = (0..self.seeds.len()).filter(|case| !self.seeds[*case].is_empty());
+            let Some(case) = open.min_by_key(due) else { break };
+            let Some(seed) = self.seeds[case].pop() else { break };
+            match search.space.resolve(case, adjust(search.space.draw(case, seed))) {
+                Ok(drawn) if self.rng.random_bool(self.risks.of(&drawn.features) * SKIP_MAX) => last = Ok(drawn),
+                Ok(drawn) => {
+                    self.turns[case] += 1;
+                    return Ok(drawn);
+                }
+                Err(error) => last = last.or(Err(error)),
+            }
+            // The strategy draws again, since its other tests may be fine. If it has none, it must not block the others.
+            self.turns[case] += u32::from(self.rng.random_bool(0.1));
+        }
+        last
+    }
+}
+
+/// What provokes the failures that have occurred.
+#[derive(Default)]
+struct FailureRisks {
+    /// The features of every finished test.
+    tests: Vec<BTreeSet<TestFeature>>,
+    /// For each failure and each feature, the number of tests with both, and the features that all of those have. One
+    /// failure can have several causes, and their tests may have nothing in common.
+    failures: BTreeMap<(String, TestFeature), (u32, BTreeSet<TestFeature>)>,
+}
+
+impl FailureRisks {
+    fn add(&mut self, features: &BTreeSet<TestFeature>, failures: &[String]) {
+        self.tests.push(features.clone());
+        for key in failures.iter().cloned().cartesian_product(features.iter().cloned()) {
+            let (count, common) = self.failures.entry(key).or_insert_with(|| (0, features.clone()));
+            *count += 1;
+            common.retain(|feature| features.contains(feature));
+        }
+    }
+
+    /// Estimates the chance that a test with these features shows a failure that has already repeated.
+    fn of(&self, features: &BTreeSet<TestFeature>) -> f64 {
+        let repeated = self
+            .failures
+            .values()
+            .filter(|(count, common)| *count > 1 && common.is_subset(features));
+        let rates = repeated.map(|(count, common)| {
+            let alike = self.tests.iter().filter(|test| common.is_subset(test)).count();
+            f64::from(*count) / alike as f64
+        });
+        rates.fold(0.0, f64::max).min(1.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(names: &str) -> BTreeSet<TestFeature> {
+        names
+            .split(' ')
+            .map(|name| TestFeature::Fault(name.to_owned()))
+            .collect()
+    }
+
+    #[test]
+    fn only_what_a_repeated_failure_always_needs_is_a_risk() {
+        let (mut risks, crash) = (FailureRisks::default(), ["no-crash".to_owned()]);
+        risks.add(&faults("kill pause"), &crash);
+        risks.add(&faults("pause"), &[]);
+        assert!(risks.of(&faults("kill pause")) < 0.01, "it has not repeated");
+        risks.add(&faults("kill isolate"), &crash);
+        assert!(risks.of(&faults("kill")) > 0.99);
+        assert!(risks.of(&faults("pause isolate")) < 0.01);
+        risks.add(&faults("kill"), &[]);
+        risks.add(&faults("kill"), &[]);
+        assert!((risks.of(&faults("kill split")) - 0.5).abs() < 0.01);
+    }
+
+    #[test]
+    fn each_cause_of_a_failure_is_a_risk_of_its_own() {
+        let (mut risks, stale) = (FailureRisks::default(), ["stale-read".to_owned()]);
+        for _ in 0..2 {
+            risks.add(&faults("kill"), &stale);
+            risks.add(&faults("split"), &stale);
+            risks.add(&faults("pause"), &[]);
+        }
+        assert!(risks.of(&faults("kill")) > 0.99 && risks.of(&faults("split")) > 0.99);
+        assert!(risks.of(&faults("pause")) < 0.01);
+    }
+}

@@ -1,0 +1,138 @@
+//! `search.jsonl`: the features of each test, and the smallest test of each failure.
+//!
+//! Lines are only appended, so the journals of several shards merge by concatenation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use tribunal_history::campaign::FailingRun;
+use tribunal_history::{Record, file};
+
+use super::draw::TestFeature;
+use crate::commands::campaigns::folder::{
+    FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside, truncate_torn_line,
+};
+
+const FILE: &str = "search.jsonl";
+
+/// A line of the journal.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Entry {
+    /// The features that the search can draw.
+    Space(BTreeSet<TestFeature>),
+    Test(TestEntry),
+    Smallest(SmallestTest),
+}
+
+/// A drawn test that has ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TestEntry {
+    pub case: usize,
+    pub seed: u64,
+    pub features: BTreeSet<TestFeature>,
+    /// The features that took effect. It is empty if the test reached no verdict on the system.
+    pub exercised: BTreeSet<TestFeature>,
+    /// The IDs of its failures, without symptoms.
+    pub failures: Vec<String>,
+    /// The part of the budget that was used when it ended.
+    pub elapsed_ms: u64,
+    /// The kinds of file operation that it was the first to see (false), or the first to crash a node at (true).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub crash_points: BTreeMap<String, bool>,
+}
+
+/// The smallest test so far that shows a failure. A later line about the same test replaces an earlier one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SmallestTest {
+    pub failure: String,
+    pub run: FailingRun,
+    pub features: BTreeSet<TestFeature>,
+    /// Number of simplifications that kept the failure.
+    pub simplifications: u32,
+    /// Number of times that the test was repeated, and in how many of them it failed in the same way.
+    pub tries: u32,
+    pub repeats: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Line {
+    entry: Entry,
+}
+
+impl Record for Line {
+    const FORMAT: &'static str = "tribunal-search-entry";
+    const VERSION: u32 = 1;
+}
+
+/// The journal in a campaign's directory, open for writing.
+pub(crate) struct Journal {
+    file: File,
+    path: std::path::PathBuf,
+}
+
+impl Journal {
+    pub fn open(dir: &Path) -> Result<Self, FolderError> {
+        let path = dir.join(FILE);
+        let mut file = file::append(dir, FILE).map_err(io_error(&path))?;
+        truncate_torn_line(&mut file).map_err(io_error(&path))?;
+        Ok(Self { file, path })
+    }
+
+    pub fn append(&mut self, entry: Entry) -> Result<(), FolderError> {
+        let line = format!("{}\n", Line { entry }.to_json_line());
+        self.file.write_all(line.as_bytes()).map_err(io_error(&self.path))
+    }
+}
+
+/// Reads the journal in `dir`. Returns `None` if the campaign there is not a search.
+pub(crate) fn read(dir: &Path) -> Result<Option<Vec<Entry>>, FolderError> {
+    let path = dir.join(FILE);
+    let mut reader = match file::within(dir, FILE).and_then(|_| File::open(&path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => BufReader::new(opened.map_err(io_error(&path))?),
+    };
+    let (mut entries, mut line) = (Vec::new(), String::new());
+    loop {
+        line.clear();
+        (&mut reader)
+            .take(LINE_BYTES_MAX)
+            .read_line(&mut line)
+            .map_err(io_error(&path))?;
+        // A last line without its end was being written when the search stopped.
+        if !line.ends_with('\n') && (line.len() as u64) < LINE_BYTES_MAX {
+            return Ok(Some(entries));
+        }
+        let parsed = Line::from_json(&line).map_err(|error| FolderError::Damaged {
+            path: path.clone(),
+            what: format!("line {}: {error}; remove that line", entries.len() + 1),
+        });
+        let mut entry = parsed?.entry;
+        if let Entry::Smallest(test) = &mut entry {
+            // The file may come from another machine, and must not lead a copy or a link out of the directory.
+            test.run.dir = test.run.dir.take().filter(|dir| stays_inside(dir));
+        }
+        entries.push(entry);
+    }
+}
+
+/// Adds the journal of the shard in `from`, if it has one, to that in `to`.
+pub(crate) fn merge(from: &Path, to: &Path) -> Result<(), FolderError> {
+    let Some(entries) = read(from)? else { return Ok(()) };
+    let text = |entry: &Entry| Line { entry: entry.clone() }.to_json_line();
+    let known: BTreeSet<String> = read(to)?.iter().flatten().map(text).collect();
+    let mut journal = Journal::open(to)?;
+    let mut new = entries.into_iter().filter(|entry| !known.contains(&text(entry)));
+    new.try_for_each(|entry| {
+        // The run of a smallest test is not among the campaign's runs, unless it was the first to fail.
+        if let Entry::Smallest(SmallestTest { run, .. }) = &entry
+            && let Some(dir) = run.dir.as_ref().filter(|dir| !to.join(dir).exists())
+        {
+            copy_run(from, to, dir)?;
+        }
+        journal.append(entry)
+    })
+}

@@ -1,0 +1,149 @@
+//! The search for bugs: many short tests, each with a random subset of the features of a run.
+//!
+//! This is swarm testing (Groce et al., ISSTA 2012). Features suppress each other: a test with every fault spends
+//! little time on the one that matters, and a write repairs what a pause in the writes would have exposed.
+//!
+//! A search is a campaign whose cases are strategies and whose seeds draw the tests. `space` finds out what the system
+//! allows, `draw` and `aim` make a test from a seed, `feedback` steers away from known failures, `reduce` makes them
+//! smaller, `execute` runs it all within the budget, and `journal` records what a campaign's files have no field for.
+
+mod aim;
+mod draw;
+mod execute;
+mod feedback;
+mod fingerprint;
+pub(crate) mod journal;
+mod observed;
+mod reduce;
+mod room;
+mod space;
+pub(crate) mod summary;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::ensure;
+use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
+
+pub use self::execute::SearchEvent;
+use self::space::{FaultChoice, SearchSpace};
+use crate::commands::campaigns::folder::{BLOCKS_MAX, load_plan};
+use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
+use crate::config::settings::draw_seed;
+use crate::config::{Registry, RunConfig};
+use crate::support::STAMP;
+
+/// Number of seeds of each strategy, which is more than a day of tests can use.
+const SEEDS: u64 = 10_000;
+
+/// A random seed of a search stays below this, so that the seeds of its tests are short enough to read.
+const RANDOM_SEED_LIMIT: u64 = 100_000;
+
+/// A search that is ready to run.
+pub struct Search {
+    plan: CampaignPlan,
+    space: SearchSpace,
+    budget: Duration,
+    jobs: Option<usize>,
+}
+
+impl Search {
+    /// Plans a search. Settings that `config` has apply to every test, and the search draws the others. If `out` holds
+    /// an earlier search, its seed is the default.
+    ///
+    /// # Errors
+    /// Returns an error if no test can be made from these settings.
+    pub fn new(config: &RunConfig, budget: Duration, shard: Shard, out: Option<&Path>) -> anyhow::Result<Self> {
+        let resumed = out.and_then(|out| load_plan(out).ok()).map(|plan| plan.block);
+        let block = match config.seed.or(resumed) {
+            Some(0) => BLOCKS_MAX,
+            Some(seed) => seed,
+            None => {
+                ensure!(shard.of == 1, "all shards need the same seed; pass --seed");
+                draw_seed()? % RANDOM_SEED_LIMIT + 1
+            }
+        };
+        ensure!(block <= BLOCKS_MAX, "--seed can be at most {BLOCKS_MAX} in a search");
+        let space = SearchSpace::probe(config, shard.of)?;
+        let mut fixed = config.flags();
+        let usual = RunConfig::from_words(&[]).flags();
+        fixed.retain(|flag, value| flag != "seed" && usual.get(flag) != Some(value));
+        let flags: Vec<String> = fixed.iter().map(|(flag, value)| format!("--{flag}={value}")).collect();
+        let cases = space.strategies.iter().map(|strategy| CampaignCase {
+            name: strategy.name.clone(),
+            flags: flags.clone(),
+            seeds: SEEDS,
+        });
+        let plan = CampaignPlan {
+            name: "search".to_owned(),
+            block,
+            shard,
+            started: jiff::Timestamp::now().strftime(STAMP).to_string(),
+            tribunal_version: env!("CARGO_PKG_VERSION").to_owned(),
+            cases: cases.collect(),
+            accepted: space.table.accepted.clone(),
+        };
+        Ok(Self {
+            plan,
+            space,
+            budget,
+            jobs: None,
+        })
+    }
+
+    /// Sets the number of concurrent tests. By default, it follows the machine's idle time.
+    pub fn set_jobs(&mut self, jobs: usize) {
+        self.jobs = Some(jobs);
+    }
+
+    /// Returns the plan of the campaign that holds the results.
+    pub fn plan(&self) -> &CampaignPlan {
+        &self.plan
+    }
+
+    /// Returns the user's settings that have no effect on any test of the search.
+    pub fn ignored_settings(&self) -> Vec<IgnoredSetting> {
+        let space = &self.space;
+        let faults = match &space.strategies[..] {
+            [only] if let FaultChoice::Fixed(list) = &only.faults => list.clone(),
+            _ => draw::fault_list(space.faults.iter()),
+        };
+
+        // No search keeps the data of its tests, which the command line reports.
+        let mut given = space.base.with_seed(1);
+        given.keep_data = false;
+
+        let mut usage = SettingUsage::default();
+        for workload in &space.workloads {
+            let mut widest = given.clone();
+            widest.workload = Some(workload.clone());
+            widest.nemesis = Some(faults.clone());
+            let Ok(test) = widest.test(&Registry::default()) else {
+                continue;
+            };
+
+            // Each test probes the hosts, so stop as soon as every setting is known to apply.
+            usage.merge(&SettingUsage::of(&given, &test.spec));
+            if usage.ignored().is_empty() {
+                break;
+            }
+        }
+        usage.ignored()
+    }
+
+    /// Returns the directory that holds the runs.
+    pub fn runs_dir(&self) -> &Path {
+        &self.space.base.runs_dir
+    }
+
+    /// Returns the strategy and the command of the first `count` tests, as long as none of them fails.
+    ///
+    /// # Errors
+    /// Returns an error if the settings allow no test.
+    pub fn first_tests(&self, count: usize) -> anyhow::Result<Vec<(String, String)>> {
+        let mut order = feedback::TestOrder::new(self, &[]);
+        let tests = (0..count).map(|_| order.next(self, &|settings| settings));
+        let named = |drawn: draw::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
+        tests.map(|drawn| drawn.map(named)).collect()
+    }
+}

@@ -1,0 +1,287 @@
+//! Shrinks the faults of a failing run on real processes.
+//!
+//! Such a run cannot be replayed: when it is repeated, it may fail or not. So a smaller schedule counts as failing if
+//! one of a few runs fails in the same way, and the result consists of counts: how often the smaller schedule failed,
+//! and how often each run without one of its faults did not.
+//!
+//! Triggers are shrunk like faults. A search for crash points is first replaced by the triggers of its last scenario
+//! before the finding, and if those do not fail, by a trigger for each point that it tried.
+#![expect(clippy::disallowed_methods, reason = "the budget is real time")]
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use itertools::Itertools as _;
+use tribunal_checker::minimise::smallest;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Manifest, Record as _, Report, Schedule, Step};
+
+use crate::backend::Test;
+use crate::backend::simulation::record;
+use crate::commands::TestRunner;
+use crate::config::nemesis::trigger::Trigger;
+use crate::config::spec::NemesisSpec;
+use crate::config::{Registry, RunConfig};
+use crate::execution::triggers::record as trigger_record;
+use crate::execution::triggers::record::TriggerRecord;
+use crate::support::counted;
+
+/// Number of runs without a failure after which a schedule counts as passing.
+pub const TRIES: u32 = 3;
+
+/// Number of runs of the smaller schedule at the end.
+const CONFIRMATIONS: u32 = 5;
+
+/// Time between the last fault and the end of a run, in which its effects show.
+pub(super) const AFTERMATH: Duration = Duration::from_secs(3);
+
+/// The result of [`shrink`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ShrinkResult {
+    /// Number of faults in the original run.
+    pub faults_before: usize,
+    /// The faults that are left.
+    pub steps: Vec<Step>,
+    /// Number of triggers in the original run. Each crash point that was tried counts as one.
+    pub triggers_before: usize,
+    /// The triggers that are left, as values of `--trigger`.
+    pub triggers: Vec<String>,
+    /// Number of runs in all.
+    pub runs: u32,
+    /// Number of final runs with the faults that are left.
+    pub confirmations: u32,
+    /// Number of those runs that failed in the same way.
+    pub confirmed: u32,
+    /// The headline and the directory of a failing run with the faults that are left. `None` if the original faults
+    /// did not cause the failure again.
+    pub failure: Option<(String, PathBuf)>,
+    command: String,
+}
+
+impl ShrinkResult {
+    /// Returns the command that runs the smaller test. Its faults are in a sequence file in the directory of `failure`.
+    pub fn command(&self) -> &str {
+        &self.command
+    }
+}
+
+#[doc(hidden)]
+pub use ShrinkResult as Shrunk;
+
+/// Shrinks the faults of the failing run in `dir`. `system` replaces its system, as with `tribunal run --from`.
+/// Returns `None` if it was interrupted.
+///
+/// # Errors
+/// Returns an error if the run did not fail or cannot be repeated.
+pub fn shrink(
+    dir: &Path,
+    system: Option<String>,
+    runs_dir: &Path,
+    budget: Duration,
+    runner: &mut dyn TestRunner,
+) -> anyhow::Result<Option<ShrinkResult>> {
+    shrink_with(
+        dir,
+        &RunConfig::of_run(dir, system, runs_dir.to_owned())?,
+        budget,
+        runner,
+    )
+}
+
+/// Like [`shrink`], with the `settings` that repeat the run.
+///
+/// # Errors
+/// Returns an error if the run did not fail or cannot be repeated.
+pub fn shrink_with(
+    dir: &Path,
+    settings: &RunConfig,
+    budget: Duration,
+    runner: &mut dyn TestRunner,
+) -> anyhow::Result<Option<ShrinkResult>> {
+    let report = Report::load_within(dir, "report.json")?;
+    let steps = Schedule::load_within(dir, "schedule.json")?.steps;
+    let Some(property) = report.findings.first().map(|finding| finding.property.clone()) else {
+        bail!(
+            "the run does not fail, so there is nothing to shrink: {}",
+            report.verdict.headline
+        );
+    };
+    let mut test = settings.test(&Registry::default())?;
+    let config = &mut test.spec.config;
+    (config.name, config.fail_fast, config.no_sensitivity) = ("shrink".to_owned(), true, true);
+    runner.status(&format!("it failed: {}", report.verdict.headline));
+    runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
+    let (began, faults_before) = (Instant::now(), steps.len());
+    let candidates = candidates(dir, &report, &steps, &test.spec.nemesis);
+    let triggers_before = candidates.iter().map(|causes| split(causes).1.len()).max().unwrap_or(0);
+    let mut shrinker = Shrinker {
+        test,
+        runner,
+        property,
+        deadline: began + budget * 2 / 3,
+        runs: 0,
+        is_interrupted: false,
+    };
+    let (mut causes, mut failure) = (Vec::new(), None);
+    for candidate in candidates {
+        failure = shrinker.fails(&candidate)?;
+        causes = candidate;
+        if failure.is_some() {
+            break;
+        }
+    }
+    let (mut confirmed, mut confirmations) = (0, 0);
+    if let Some(failure) = &mut failure {
+        causes = shrinker.remove_causes(causes, failure)?;
+        // The remaining time is spent on measuring how reliably it fails.
+        shrinker.deadline = began + budget;
+        (confirmed, confirmations) = shrinker.confirm(&causes)?;
+    }
+    let (steps, triggers) = split(&causes);
+    let command = match &failure {
+        Some((_, dir)) => super::sequence::save(shrinker.test.spec.clone(), &steps, &triggers, dir)?,
+        None => shrinker.test.command(),
+    };
+    Ok((!shrinker.is_interrupted).then_some(ShrinkResult {
+        faults_before,
+        steps,
+        triggers_before,
+        triggers: triggers.iter().map(ToString::to_string).collect(),
+        runs: shrinker.runs,
+        confirmations,
+        confirmed,
+        failure,
+        command,
+    }))
+}
+
+/// A part of a run that may be needed for its failure.
+#[derive(Clone, Debug)]
+enum Cause {
+    Step(Step),
+    Trigger(Trigger),
+}
+
+fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
+    causes.iter().cloned().partition_map(|cause| match cause {
+        Cause::Step(step) => itertools::Either::Left(step),
+        Cause::Trigger(trigger) => itertools::Either::Right(trigger),
+    })
+}
+
+/// Returns the sets of causes to start from, the most promising first. The last one is the original run.
+fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<Cause>> {
+    let (triggers, custom) = (&nemesis.triggers.triggers, nemesis.custom_names());
+    let with = |triggers: Vec<Trigger>| {
+        let steps = steps.iter().cloned().map(Cause::Step);
+        steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
+    };
+    let mut candidates = Vec::new();
+    if triggers.iter().any(Trigger::is_search)
+        && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
+    {
+        for texts in record.repeating(report).into_iter().dedup() {
+            let tried: Vec<Trigger> = texts
+                .into_iter()
+                .filter_map(|text| Trigger::parse(text, &custom).ok())
+                .collect();
+            candidates.extend((!tried.is_empty()).then(|| with(tried)));
+        }
+    }
+    candidates.push(with(triggers.clone()));
+    candidates
+}
+
+/// The headline and the directory of a run that failed in the same way.
+type Failure = (String, PathBuf);
+
+struct Shrinker<'a> {
+    test: Test,
+    runner: &'a mut dyn TestRunner,
+    /// Any violation of this property counts as the same failure. One bug shows as a lost write in one run, and as a
+    /// stale read in the next.
+    property: String,
+    deadline: Instant,
+    runs: u32,
+    is_interrupted: bool,
+}
+
+impl Shrinker<'_> {
+    /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
+    fn remove_causes(&mut self, causes: Vec<Cause>, failure: &mut Failure) -> anyhow::Result<Vec<Cause>> {
+        let mut broken = Ok(());
+        let causes = smallest(causes, |fewer| {
+            if self.is_over() {
+                return None;
+            }
+            let again = self.fails(fewer).map_err(|error| broken = Err(error)).ok()?;
+            Some(again.is_some_and(|again| {
+                *failure = again;
+                self.runner.status(&format!("{} left", counted(fewer.len(), "fault")));
+                true
+            }))
+        });
+        broken.map(|()| causes)
+    }
+
+    /// Repeats a run with these faults until it fails in the same way, a few times at most.
+    fn fails(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
+        for _ in 0..TRIES {
+            if self.is_over() {
+                return Ok(None);
+            }
+            if let Some(failure) = self.run(causes)? {
+                return Ok(Some(failure));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Repeats a run with these faults, and returns how many runs failed, and how many there were.
+    fn confirm(&mut self, causes: &[Cause]) -> anyhow::Result<(u32, u32)> {
+        let (mut failed, mut of) = (0, 0);
+        while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
+            failed += u32::from(self.run(causes)?.is_some());
+            of += 1;
+        }
+        Ok((failed, of))
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_interrupted || Instant::now() >= self.deadline
+    }
+
+    fn run(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
+        self.runs += 1;
+        let mut test = self.test.clone();
+        let (steps, triggers) = split(causes);
+        let spec = &mut test.spec;
+        spec.replace_triggers(triggers);
+        if steps.is_empty() {
+            // `--from` draws the schedule again from these settings.
+            spec.record.set_flag("nemesis", "none");
+        }
+        let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
+        if let Some(last) = last.filter(|_| spec.nemesis.triggers.is_empty()) {
+            spec.time_limit = spec.time_limit.min(Duration::from_millis(last) + AFTERMATH);
+        }
+        spec.nemesis.fixed_schedule = Some(Schedule {
+            seed: spec.seed,
+            steps,
+            not_tried: Vec::new(),
+        });
+        let (report, dir) = self.runner.run(test)?;
+        self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
+        let is_same = report.findings.iter().any(|finding| finding.property == self.property);
+        Ok(is_same.then_some((report.verdict.headline, dir)))
+    }
+}
+
+/// Returns true if the run directory belongs to a run on processes.
+pub fn is_process_run(dir: &Path) -> bool {
+    let manifest = Manifest::load_within(dir, "run.json");
+    manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
+        && !dir.join(record::PLAN_FILE).exists()
+}

@@ -1,0 +1,96 @@
+//! Saves the faults that are left after shrinking as a sequence, which `--nemesis` can repeat.
+//!
+//! A step keeps the kind, the target and the times of its fault. Other parameters, such as a delay, are drawn again.
+
+use std::path::Path;
+
+use itertools::Itertools as _;
+use tribunal_history::{Fault, Select, Step};
+use tribunal_nemesis::fault_name;
+use tribunal_nemesis::sequence::SequenceStep;
+
+use crate::config::nemesis::trigger::Trigger;
+use crate::config::spec::RunSpec;
+use crate::output::RunError;
+
+const FILE: &str = "faults.toml";
+
+/// Time at which the first round of a sequence starts.
+const FIRST_ROUND_MS: u64 = 1_000;
+
+/// Writes the sequence into `dir`, and returns the command that runs `spec` with only these faults and triggers.
+pub(super) fn save(mut spec: RunSpec, steps: &[Step], triggers: &[Trigger], dir: &Path) -> Result<String, RunError> {
+    spec.replace_triggers(triggers.to_vec());
+    if spec.config.overlap.is_some() {
+        spec.record.set_flag("overlap", "1");
+    }
+    let path = dir.join(FILE);
+    match steps.iter().map(|step| step.at_ms + step.duration_ms).max() {
+        None => spec.record.set_flag("nemesis", "none"),
+        Some(end_ms) => {
+            std::fs::write(&path, text(steps)).map_err(RunError::write(&path))?;
+            spec.record.set_flag("nemesis", &path.to_string_lossy());
+            let seconds = end_ms.div_ceil(1_000) + super::processes::AFTERMATH.as_secs();
+            if triggers.is_empty() || seconds > spec.time_limit.as_secs() {
+                spec.record.set_flag("time-limit", &format!("{seconds}s"));
+            }
+        }
+    }
+
+    // The command has a sequence or no faults in place of the drawn ones, so it cannot use their settings.
+    spec.nemesis.fixed_schedule = Some(spec.schedule());
+    spec.omit_ignored_flags();
+    Ok(spec.record.command())
+}
+
+fn text(steps: &[Step]) -> String {
+    let mut lines = steps.iter().map(|step| {
+        let name = fault_name(&step.fault);
+        let target = target(&step.fault).filter(|_| !SequenceStep::new(name.to_owned()).has_fixed_target());
+        let target = target.map_or_else(String::new, |target| format!(" target = \"{target}\","));
+        let (at_ms, for_ms) = (step.at_ms.saturating_sub(FIRST_ROUND_MS), step.duration_ms);
+        format!("    {{ fault = {name:?},{target} at = \"{at_ms}ms\", for = \"{for_ms}ms\" }},\n")
+    });
+    format!("rest = \"1h\"\nsteps = [\n{}]\n", lines.join(""))
+}
+
+/// Returns the target as a step names it. A user's own fault chooses its target.
+fn target(fault: &Fault) -> Option<String> {
+    Some(match fault.select() {
+        _ if matches!(fault, Fault::Recorded { .. }) => return None,
+        Select::Nodes { nodes } if !nodes.is_empty() => nodes.iter().join(","),
+        Select::Leader { .. } => "leader".to_owned(),
+        Select::Follower { place, .. } => format!("follower {place}"),
+        Select::Majority { .. } => "majority".to_owned(),
+        Select::Restarted { .. } => "restarted".to_owned(),
+        Select::All => "all".to_owned(),
+        Select::Nodes { .. } | Select::Spare => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Registry, RunConfig};
+
+    #[test]
+    fn the_command_schedules_the_same_faults() {
+        let test = |words: Vec<String>| {
+            let settings = RunConfig::parse_words(words).expect("valid flags");
+            settings.test(&Registry::default()).expect("a test")
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let flags = "--seed=1 --nodes=5 --nemesis=kill,pause,partition,bit-rot,wall-jump --overlap=2 --time-limit=90s";
+        let original = test(flags.split(' ').map(str::to_owned).collect());
+        let steps = original.schedule().steps;
+        let command = save(original.spec, &steps, &[], dir.path()).expect("it is written");
+        let words = command.split(' ').skip_while(|word| !word.starts_with("--"));
+        let again = test(words.map(str::to_owned).collect()).schedule().steps;
+        let outline = |step: &Step| (step.fault.kind(), step.at_ms, step.duration_ms);
+        assert!(steps.len() > 10, "{steps:?}");
+        assert_eq!(
+            again.iter().map(outline).collect_vec(),
+            steps.iter().map(outline).collect_vec()
+        );
+    }
+}

@@ -1,0 +1,261 @@
+//! Sweeps: runs the bundled store in virtual time, seed after seed.
+//!
+//! Each job is a process of the `tribunal` program that runs one seed after the other and keeps nothing. A seed that
+//! does not pass is run again in a process of its own, which must end in the same way and writes the run directory.
+//! Jobs share nothing, so a seed that kills its process affects no other seed.
+#![expect(clippy::disallowed_methods, reason = "the budget of a sweep is real time")]
+
+mod process;
+mod restored;
+mod seeds;
+mod totals;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
+
+use self::process::Worker;
+pub use self::restored::run_seed_with_old_copies;
+use self::seeds::SeedQueue;
+use self::totals::Totals;
+pub use self::totals::ineffective_faults;
+use crate::backend::simulation::run as simulated;
+use crate::config::{Registry, RunConfig};
+use crate::execution::Quiet;
+use crate::support::threads::{cores, lock};
+use crate::verdict::outcome::ExitPolicy;
+
+/// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
+const DIRS_MAX: usize = 50;
+
+/// Interval at which progress is reported and an interruption is noticed.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The settings of a sweep.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Sweep {
+    /// The seeds to run.
+    pub seeds: RangeInclusive<u64>,
+    /// The flags of `tribunal simulate` for each run, such as `--nodes=3`.
+    pub flags: Vec<String>,
+    /// Time after which no more seeds are started.
+    pub budget: Option<Duration>,
+    /// Stop at the first seed that fails. The seeds before it are still run.
+    pub fail_fast: bool,
+    /// Stop after this number of failing seeds.
+    pub stop_after: Option<u64>,
+    /// Number of processes that run seeds. The default is one for each core.
+    pub jobs: usize,
+    /// Directory for the run directories of failing seeds.
+    pub runs_dir: PathBuf,
+    /// The policy for the exit code in the summary.
+    pub policy: ExitPolicy,
+}
+
+/// Receives the totals of a sweep several times a second, and with each seed that did not pass.
+pub type OnProgress<'a> = &'a (dyn Fn(&SweepSummary, Option<&FailingSeed>) + Sync);
+
+impl Sweep {
+    /// Creates a sweep over these seeds, with default settings.
+    pub fn new(seeds: RangeInclusive<u64>) -> Self {
+        Self {
+            seeds,
+            flags: Vec::new(),
+            budget: None,
+            fail_fast: false,
+            stop_after: None,
+            jobs: cores(),
+            runs_dir: "runs".into(),
+            policy: ExitPolicy::default(),
+        }
+    }
+
+    /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Outside of the
+    /// command line, call [`use_tribunal_program`](crate::use_tribunal_program) first.
+    pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> SweepSummary {
+        let sweep = Execution {
+            settings: self,
+            interrupted,
+            on_progress,
+            began: Instant::now(),
+            queue: Mutex::new(SeedQueue::new(self.seeds.clone(), self.fail_fast, self.stop_after)),
+            totals: Mutex::new(Totals::new()),
+            dirs: AtomicUsize::new(0),
+            processes: Mutex::default(),
+        };
+        let (working, ended) = channel::<()>();
+        std::thread::scope(|scope| {
+            for _ in 0..self.jobs {
+                let (sweep, working) = (&sweep, working.clone());
+                scope.spawn(move || {
+                    sweep.job();
+                    drop(working);
+                });
+            }
+            drop(working);
+            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                sweep.tick();
+            }
+        });
+        let totals = sweep.totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+        totals.summary(interrupted.load(Ordering::SeqCst), &self.policy)
+    }
+}
+
+/// Runs one seed of a simulation in this process. With `runs_dir`, it writes a run directory.
+///
+/// # Errors
+/// Returns an error if the settings are invalid or the directory cannot be written.
+///
+/// # Panics
+/// If the settings are not those of a simulation.
+pub fn run_seed(
+    settings: &RunConfig,
+    seed: u64,
+    runs_dir: Option<&Path>,
+    interrupted: &AtomicBool,
+) -> anyhow::Result<SeedOutcome> {
+    let mut test = settings.with_seed(seed).test(&Registry::default())?;
+    let (report, dir, ended) = if let Some(runs_dir) = runs_dir {
+        runs_dir.clone_into(&mut test.spec.config.runs_dir);
+        let (report, dir, ended) = simulated::run_test(&test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
+        (report, Some(dir.display().to_string()), ended)
+    } else {
+        let run = simulated::run_in_memory(&test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
+        (run.report, None, run.ended)
+    };
+    let mut faults: BTreeMap<FaultKind, [u64; 2]> = BTreeMap::new();
+    for fault in &report.faults {
+        let [tried, effective] = faults.entry(fault.kind).or_default();
+        *tried += 1;
+        *effective += u64::from(fault.effective);
+    }
+    Ok(SeedOutcome {
+        seed,
+        outcome: report.verdict.outcome,
+        headline: report.verdict.headline,
+        hash: ended.summary.hash,
+        ok: report.operations.iter().map(|count| count.ok).sum(),
+        lasted_ns: ended.summary.lasted_ns,
+        faults,
+        counters: ended.summary.counters,
+        dir,
+    })
+}
+
+/// A sweep in progress.
+struct Execution<'a> {
+    settings: &'a Sweep,
+    interrupted: &'a AtomicBool,
+    on_progress: OnProgress<'a>,
+    began: Instant,
+    queue: Mutex<SeedQueue>,
+    totals: Mutex<Totals>,
+    /// Number of run directories so far.
+    dirs: AtomicUsize,
+    /// Ids of the jobs' processes that were not waited for yet, so that no other process can have them.
+    processes: Mutex<BTreeSet<u32>>,
+}
+
+impl Execution<'_> {
+    /// Reports the progress, and passes an interruption on to the jobs.
+    fn tick(&self) {
+        (self.on_progress)(&lock(&self.totals).sums, None);
+        if self.is_interrupted() {
+            // Ctrl-C reaches the jobs directly, but a signal to the sweep alone does not.
+            for pid in lock(&self.processes).iter().filter_map(|pid| i32::try_from(*pid).ok()) {
+                // A job that has ended needs no signal.
+                let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+            }
+        }
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::SeqCst)
+    }
+
+    /// Like [`Execution::is_interrupted`], after a job ended unusually. Ctrl-C may have reached the job first.
+    fn was_interrupted(&self) -> bool {
+        if !self.is_interrupted() {
+            std::thread::sleep(TICK);
+        }
+        self.is_interrupted()
+    }
+
+    /// Runs seeds until there are none left or the time is over, in a process that is replaced when it dies.
+    fn job(&self) {
+        let mut process = None;
+        while self.settings.budget.is_none_or(|budget| self.began.elapsed() < budget) {
+            let Some(seed) = lock(&self.queue).take() else { return };
+            let started = process.take().map_or_else(|| Worker::start(self, None), Ok);
+            let ended = started.and_then(|mut started| {
+                let outcome = started.run(seed)?;
+                process = Some(started);
+                Ok(outcome)
+            });
+            // A seed that was cut short proves nothing.
+            if self.is_interrupted() {
+                return;
+            }
+            let (outcome, failing) = match ended {
+                Ok(outcome) => {
+                    let failing = self.confirm(&outcome);
+                    (Some(outcome), failing)
+                }
+                Err(error) => (None, Some(failing(seed, error.to_string()))),
+            };
+            let mut totals = lock(&self.totals);
+            if failing.is_some() {
+                (self.on_progress)(&totals.sums, failing.as_ref());
+            }
+            totals.add(outcome, failing);
+        }
+    }
+
+    /// Runs a seed that did not pass again, in a process of its own that writes its directory.
+    fn confirm(&self, outcome: &SeedOutcome) -> Option<FailingSeed> {
+        match outcome.outcome {
+            // A single seed need not try every kind of fault.
+            RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted => return None,
+            RunOutcome::Violation => lock(&self.queue).failed(outcome.seed),
+            RunOutcome::HarnessError | RunOutcome::Inconclusive => {}
+        }
+        let mut failing = failing(outcome.seed, outcome.headline.clone());
+        if self.dirs.fetch_add(1, Ordering::SeqCst) >= DIRS_MAX {
+            return Some(failing);
+        }
+        match Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(outcome.seed)) {
+            // A second run that was cut short neither confirms nor contradicts the first.
+            Ok(again) if again.hash != outcome.hash && self.was_interrupted() => {}
+            Err(_) if self.was_interrupted() => {}
+            Ok(again) => {
+                failing.confirmed = Some(again.outcome == outcome.outcome && again.hash == outcome.hash);
+                failing.dir = again.dir;
+            }
+            Err(why) => {
+                failing.confirmed = Some(false);
+                failing.headline = format!("{}; rerunning it in a separate process failed: {why}", failing.headline);
+            }
+        }
+        Some(failing)
+    }
+}
+
+fn failing(seed: u64, headline: String) -> FailingSeed {
+    FailingSeed {
+        seed,
+        headline,
+        dir: None,
+        confirmed: None,
+    }
+}

@@ -1,0 +1,57 @@
+//! Runs seeds in which older copies replace the data directories of nodes.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use tribunal_history::SeedOutcome;
+use tribunal_history::report::RunOutcome;
+use tribunal_store::defect::Defect;
+use tribunal_world_simulation::restored::{self, Outcome};
+
+use crate::support::nanos;
+
+/// Runs a seed in which older copies replace the data directories of nodes, and checks that the nodes that still
+/// respond agree.
+///
+/// # Errors
+/// Returns an error if `defect` is not the name of a planted bug.
+pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
+    let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
+    let (outcome, headline, ran) = match restored::run(seed, defect.into_iter().collect()) {
+        Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),
+        Ok(ran) if ran.agrees() => (RunOutcome::Pass, "all responding nodes agree".to_owned(), ran),
+        Ok(ran) => (RunOutcome::Violation, disagreement(&ran), ran),
+        Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
+    };
+    let counters = [
+        ("folders-replaced", ran.restored.len()),
+        ("nodes-stopped", ran.stopped.len()),
+        ("nodes-that-answer", ran.answers.len()),
+        ("seeds-without-answers", usize::from(ran.answers.is_empty())),
+    ];
+    let counters = counters.map(|(name, count)| (name.to_owned(), count as u64));
+    Ok(SeedOutcome {
+        seed,
+        outcome,
+        headline,
+        hash: format!("{:032x}", ran.hash),
+        ok: ran.written,
+        lasted_ns: nanos(ran.lasted),
+        faults: BTreeMap::new(),
+        counters: counters.into(),
+        dir: None,
+    })
+}
+
+/// Describes the responses of the nodes.
+fn disagreement(ran: &Outcome) -> String {
+    let count = |(node, keys): (_, &BTreeMap<_, _>)| format!("{node} has {} keys", keys.len());
+    let answers: Vec<String> = ran.answers.iter().map(count).collect();
+    let restored: Vec<String> = ran.restored.iter().map(ToString::to_string).collect();
+    format!(
+        "nodes returned different results for linearizable reads after {} restarted from older copies of their \
+         data: {}",
+        restored.join(", "),
+        answers.join(", ")
+    )
+}

@@ -1,0 +1,110 @@
+//! Patterns that must never appear in the nodes' logs, or must appear at least once.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use regex_lite::Regex;
+use tribunal_history::Outcome;
+use tribunal_maelstrom::excerpt;
+use tribunal_reports::plural;
+use tribunal_world_process::system::file::Spanned;
+
+use super::{SpannedError, property_id};
+use crate::config::CheckResult;
+
+/// A longer line is read in pieces of this size.
+const PIECE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Default)]
+pub(super) struct LogRules(Vec<LogRule>);
+
+#[derive(Clone)]
+struct LogRule {
+    pattern: Regex,
+    is_forbidden: bool,
+}
+
+impl LogRules {
+    pub fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, SpannedError> {
+        let never = never.iter().map(|pattern| (pattern, true));
+        let rules = never.chain(at_least_once.iter().map(|pattern| (pattern, false)));
+        let rules = rules.map(|(written, is_forbidden)| match Regex::new(written.get_ref()) {
+            Ok(pattern) => Ok(LogRule { pattern, is_forbidden }),
+            Err(error) => Err((written.span(), format!("invalid regular expression: {error}"))),
+        });
+        rules.collect::<Result<_, _>>().map(Self)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns a result for each rule, given the directories of the nodes.
+    pub fn check(&self, nodes: &[PathBuf]) -> Vec<CheckResult> {
+        // For each rule, the number of matching lines and a description of the first.
+        let mut matches = vec![(0, String::new()); self.0.len()];
+        let (mut total, mut error) = (0, None);
+        for node in nodes.iter().filter(|_| !self.is_empty()) {
+            let name = node.file_name().unwrap_or_default().display();
+            let read = for_each_line(&node.join("log"), |number, line| {
+                total += 1;
+                let line = String::from_utf8_lossy(line);
+                let line = line.trim_end_matches(['\r', '\n']);
+                for (rule, (count, first)) in self.0.iter().zip(&mut matches) {
+                    let Some(found) = rule.pattern.find(line) else { continue };
+                    *count += 1;
+                    if first.is_empty() {
+                        // An excerpt is short, so start it close to the match.
+                        let from = line.floor_char_boundary(found.start().saturating_sub(40));
+                        *first = format!(
+                            "{name} logged \"{}\" (nodes/{name}/log, line {number})",
+                            excerpt(&line.as_bytes()[from..])
+                        );
+                    }
+                }
+            });
+            error = error.or(read
+                .err()
+                .map(|error| format!("cannot read the log of {name}: {error}")));
+        }
+        let results = self.0.iter().zip(matches).map(|(rule, (count, first))| {
+            let absent = format!("no match in {}", plural(total, "line"));
+            let result = match (&error, count, rule.is_forbidden) {
+                (Some(error), 0, _) => CheckResult::error(error.clone()),
+                (_, 0, true) => CheckResult::pass(absent),
+                (_, 0, false) => {
+                    CheckResult::coverage(Outcome::Fail, format!("no node logged /{}/: {absent}", rule.pattern))
+                }
+                (_, _, true) => CheckResult::violation(first, []),
+                (_, _, false) => {
+                    CheckResult::coverage(Outcome::Pass, format!("{}; first: {first}", plural(count, "line")))
+                }
+            };
+            let (id, title) = match rule.is_forbidden {
+                true => ("log-never", "No node logs"),
+                false => ("log-at-least-once", "A node logs"),
+            };
+            result.named(
+                &property_id(id, rule.pattern.as_str()),
+                &format!("{title} /{}/", rule.pattern),
+            )
+        });
+        results.collect()
+    }
+}
+
+/// Calls `visit` with the number and the bytes of each line of a file, in bounded memory. A missing file has no lines.
+pub(super) fn for_each_line(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> io::Result<()> {
+    let mut reader = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => BufReader::new(file?),
+    };
+    let (mut line, mut number) = (Vec::new(), 1);
+    while (&mut reader).take(PIECE_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
+        visit(number, &line);
+        number += u64::from(line.ends_with(b"\n"));
+        line.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,310 @@
+//! The protocol of a model process, and the cache of its responses. `docs/guide/your-own-model.md` specifies the protocol.
+#![expect(clippy::disallowed_methods, reason = "a child process runs in real time")]
+
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use itertools::Itertools as _;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tribunal_checker::Options;
+use tribunal_checker::budget::Limit;
+use tribunal_history::Value;
+use tribunal_maelstrom::excerpt;
+
+use crate::support::user_program::UserProgram;
+
+const PROTOCOL: u32 = 1;
+
+/// Time limits for the first line, which may have to wait for a compiler, and for each response.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum number of steps in a request, and the size from which no further step is added.
+const BATCH_STEPS_MAX: usize = 256;
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Minimum number of steps that are repeated to see whether the model is deterministic.
+const REPEATED_MIN: usize = 64;
+
+/// Approximate memory for a cached step, outcome or value, apart from its text.
+const ENTRY_BYTES: u64 = 96;
+
+/// The first line that a model prints.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Hello {
+    protocol: u32,
+    pub initial: Value,
+    /// The functions that never change the state.
+    #[serde(default)]
+    pub reads: Vec<String>,
+    /// The input field that names the object.
+    #[serde(default)]
+    pub partition: Option<String>,
+    /// True if requests include the recorded output.
+    #[serde(default)]
+    pub needs_output: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Response {
+    id: u64,
+    outcomes: Vec<Vec<(Value, Value)>>,
+}
+
+/// A running model that has introduced itself.
+pub(super) struct Process {
+    program: UserProgram,
+    pub hello: Hello,
+    requests: u64,
+}
+
+impl Process {
+    /// Starts a model. `time` is the time limit of the whole check.
+    pub fn start(command: &[OsString], directory: &Path, time: Option<Duration>) -> Result<Self, String> {
+        let mut program = UserProgram::start("model", command, directory)?;
+        let hello: Hello = read(&mut program, timeout(START_TIMEOUT, time))?;
+        if hello.protocol != PROTOCOL {
+            let found = hello.protocol;
+            return Err(program.error(format_args!("uses protocol {found}, but only {PROTOCOL} is supported")));
+        }
+        Ok(Self {
+            program,
+            hello,
+            requests: 0,
+        })
+    }
+
+    /// Sends `count` steps, given as the elements of a JSON array, and returns the outcomes of each.
+    pub fn request(
+        &mut self,
+        steps: &[u8],
+        count: usize,
+        time: Option<Duration>,
+    ) -> Result<Vec<Vec<(Value, Value)>>, String> {
+        self.requests += 1;
+        let head = format!("{{\"id\":{},\"steps\":[", self.requests);
+        self.program.send([head.as_bytes(), steps, b"]}\n"].concat());
+        let Response { id, outcomes } = read(&mut self.program, timeout(RESPONSE_TIMEOUT, time))?;
+        if id != self.requests {
+            let expected = self.requests;
+            return Err(self
+                .program
+                .error(format_args!("responded to request {id} instead of {expected}")));
+        }
+        if outcomes.len() != count {
+            let found = outcomes.len();
+            return Err(self
+                .program
+                .error(format_args!("returned outcomes for {found} steps instead of {count}")));
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Shortens a timeout to the time limit of the check.
+fn timeout(usual: Duration, time: Option<Duration>) -> Duration {
+    time.map_or(usual, |time| usual.min(time))
+}
+
+fn read<T: DeserializeOwned>(program: &mut UserProgram, timeout: Duration) -> Result<T, String> {
+    let line = program.read(Instant::now() + timeout)?;
+    line.ok_or_else(|| program.error("exited without responding"))
+}
+
+/// An interned state, output or operation. It is compared by its number, and displayed as its text.
+#[derive(Clone)]
+pub(super) struct Interned {
+    number: u32,
+    text: Arc<str>,
+}
+
+impl PartialEq for Interned {
+    fn eq(&self, other: &Self) -> bool {
+        self.number == other.number
+    }
+}
+
+impl Eq for Interned {}
+
+impl Hash for Interned {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.number.hash(hasher);
+    }
+}
+
+impl fmt::Debug for Interned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// A step that the model is asked about.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Step {
+    pub state: Interned,
+    /// The members `function` and `input` of a JSON object.
+    pub operation: Interned,
+    /// The recorded output, if there is one and the model needs it.
+    pub output: Option<Interned>,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{{\"state\":{},{}", self.state.text, self.operation.text)?;
+        if let Some(output) = &self.output {
+            write!(f, ",\"output\":{}", output.text)?;
+        }
+        f.write_str("}")
+    }
+}
+
+/// Pairs of a next state and an output, sorted and without duplicates.
+type Outcomes = Box<[(Interned, Interned)]>;
+
+/// The reason why a model is not asked any more.
+#[derive(Clone, Debug)]
+pub(super) enum Stop {
+    /// The model misbehaved, as this sentence says.
+    Failed(String),
+    /// The check reached a limit.
+    Reached(Limit),
+}
+
+/// The responses of a model during one check.
+pub(super) struct Cache {
+    /// None once it has been taken back, or has failed.
+    pub process: Option<Process>,
+    pub stop: Option<Stop>,
+    values: HashMap<Arc<str>, u32>,
+    outcomes: HashMap<Step, Outcomes>,
+    /// The steps that the model has been asked about only once, in order.
+    unconfirmed: Vec<Step>,
+    started: Instant,
+    time: Option<Duration>,
+    bytes_left: u64,
+}
+
+impl Cache {
+    /// Starts the clock. The cache may use half of the memory limit.
+    pub fn new(options: &Options) -> Self {
+        Self {
+            process: None,
+            stop: None,
+            values: HashMap::new(),
+            outcomes: HashMap::new(),
+            unconfirmed: Vec::new(),
+            started: Instant::now(),
+            time: options.time,
+            bytes_left: options.memory_bytes / 2,
+        }
+    }
+
+    pub fn time_left(&self) -> Option<Duration> {
+        self.time.map(|time| time.saturating_sub(self.started.elapsed()))
+    }
+
+    pub fn intern(&mut self, text: &str) -> Interned {
+        if let Some((text, &number)) = self.values.get_key_value(text) {
+            let text = Arc::clone(text);
+            return Interned { number, text };
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(ENTRY_BYTES + text.len() as u64);
+        let (number, text) = (self.values.len() as u32, Arc::<str>::from(text));
+        self.values.insert(Arc::clone(&text), number);
+        Interned { number, text }
+    }
+
+    /// Interns a value as JSON. Equal values have equal texts, because the members of objects are sorted.
+    pub fn intern_value(&mut self, value: &Value) -> Interned {
+        self.intern(&serde_json::to_string(value).expect("values serialize"))
+    }
+
+    pub fn get(&self, step: &Step) -> Option<&Outcomes> {
+        self.outcomes.get(step)
+    }
+
+    /// Asks the model about those `steps` that are not cached.
+    pub fn fetch(&mut self, steps: impl Iterator<Item = Step>) {
+        let mut seen = HashSet::new();
+        let is_new = |step: &Step| !self.outcomes.contains_key(step) && seen.insert(step.clone());
+        let steps = steps.filter(is_new).collect_vec();
+        let responses = self.query(&steps);
+        for (step, outcomes) in steps.into_iter().zip(responses) {
+            self.bytes_left = self
+                .bytes_left
+                .saturating_sub(ENTRY_BYTES * (1 + outcomes.len() as u64));
+            self.unconfirmed.push(step.clone());
+            self.outcomes.insert(step, outcomes);
+        }
+    }
+
+    /// Asks the model again about every step, in reverse order, and fails it if a response differs.
+    pub fn confirm(&mut self) {
+        let steps = std::mem::take(&mut self.unconfirmed);
+        let count = steps.len().max(REPEATED_MIN);
+        let steps = steps.into_iter().rev().cycle().take(count).collect_vec();
+        let responses = self.query(&steps);
+        let mut pairs = steps.iter().zip(responses);
+        let Some((step, second)) = pairs.find(|(step, second)| self.outcomes[*step] != *second) else {
+            return;
+        };
+        let [first, second] = [&self.outcomes[step], &second].map(|outcomes| {
+            let pairs = outcomes.iter().map(|(state, output)| format!("[{state:?},{output:?}]"));
+            excerpt(format!("[{}]", pairs.format(",")).as_bytes())
+        });
+        let step = excerpt(step.to_string().as_bytes());
+        if let Some(process) = self.process.take() {
+            let what = format_args!("is not deterministic: for {step} it returned {first}, and later {second}");
+            self.stop = Some(Stop::Failed(process.program.error(what)));
+        }
+    }
+
+    /// Returns the outcomes of `steps`; of fewer if the model has to be stopped.
+    fn query(&mut self, steps: &[Step]) -> Vec<Outcomes> {
+        let mut all = Vec::with_capacity(steps.len());
+        while all.len() < steps.len() && self.stop.is_none() {
+            match self.query_batch(&steps[all.len()..]) {
+                Ok(batch) => all.extend(batch.iter().map(|outcomes| self.intern_outcomes(outcomes))),
+                Err(stop) => self.stop = Some(stop),
+            }
+        }
+        all
+    }
+
+    /// Sends one request with as many of `steps` as fit.
+    fn query_batch(&mut self, steps: &[Step]) -> Result<Vec<Vec<(Value, Value)>>, Stop> {
+        if self.time_left() == Some(Duration::ZERO) {
+            return Err(Stop::Reached(Limit::Time));
+        }
+        if self.bytes_left == 0 {
+            return Err(Stop::Reached(Limit::Memory));
+        }
+        let (mut batch, mut count) = (Vec::new(), 0);
+        while count < steps.len().min(BATCH_STEPS_MAX) && batch.len() < BATCH_BYTES {
+            let _ = write!(batch, "{}{}", if count > 0 { "," } else { "" }, steps[count]);
+            count += 1;
+        }
+        let process = self.process.as_mut().expect("the model runs until it is stopped");
+        let response = process.request(&batch, count, self.time);
+        response.map_err(|error| {
+            self.process = None;
+            Stop::Failed(error)
+        })
+    }
+
+    fn intern_outcomes(&mut self, outcomes: &[(Value, Value)]) -> Outcomes {
+        let outcomes = outcomes.iter().sorted().dedup();
+        outcomes
+            .map(|(state, output)| (self.intern_value(state), self.intern_value(output)))
+            .collect()
+    }
+}

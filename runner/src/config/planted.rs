@@ -1,0 +1,50 @@
+//! What the runner knows about the bugs that `--defect` plants in the bundled store.
+
+#[cfg(feature = "bundled")]
+use tribunal_store::defect::Defect;
+
+/// Returns the workload that shows the first of these bugs that needs a particular one.
+#[cfg(feature = "bundled")]
+pub(crate) fn workload(names: &[String]) -> Option<&'static str> {
+    names.iter().find_map(|name| name.parse::<Defect>().ok()?.workload())
+}
+
+/// Returns an error if the store has no bug of one of these names.
+#[cfg(feature = "bundled")]
+pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
+    Ok(names.iter().try_for_each(|name| name.parse::<Defect>().map(drop))?)
+}
+
+/// Returns the commands that find a planted bug.
+#[cfg(feature = "bundled")]
+pub(crate) fn commands(name: &str) -> Option<String> {
+    let (defect, program) = (name.parse::<Defect>().ok()?, crate::support::program::program());
+    let copies = match defect {
+        Defect::OtherPastKept => " --old-copies",
+        _ => "",
+    };
+    let simulated = format!("`{program} simulate --defect {defect}{copies} --seeds 1..1000 --fail-fast`");
+    Some(match defect.flags() {
+        Some(flags) => format!("`{program} run --defect {defect} {flags}` or {simulated}"),
+        None => simulated,
+    })
+}
+
+#[cfg(not(feature = "bundled"))]
+pub(crate) fn workload(_: &[String]) -> Option<&'static str> {
+    None
+}
+
+#[cfg(not(feature = "bundled"))]
+pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        names.is_empty(),
+        "--defect needs the feature `bundled` of tribunal-runner"
+    );
+    Ok(())
+}
+
+#[cfg(not(feature = "bundled"))]
+pub(crate) fn commands(_: &str) -> Option<String> {
+    None
+}

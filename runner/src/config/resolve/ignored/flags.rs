@@ -1,0 +1,249 @@
+//! The conditions under which a flag of `tribunal run` has no effect.
+
+use std::collections::BTreeMap;
+
+use tribunal_history::FaultKind;
+use tribunal_nemesis::Script;
+use tribunal_workload::Lie;
+use tribunal_workload::definition::Protocol;
+use tribunal_world_process::DiskMode;
+
+use super::IgnoreRule;
+use crate::config::RunConfig;
+use crate::config::capabilities::DiskModel;
+use crate::config::spec::RunSpec;
+
+/// A rule whose condition gets the run and the value of the flag.
+type FlagRule = IgnoreRule<fn(&RunSpec, &str) -> bool>;
+
+/// Values that turn a feature off. A run that lacks the feature does what they ask for.
+const OFF: [(&str, &str); 5] = [
+    ("value-bytes", "0"),
+    ("load", "steady"),
+    ("fault-timing", "fixed"),
+    ("overlap", "1"),
+    ("exclude", "none"),
+];
+
+/// The first rule that matches gives the reason.
+pub(super) const RULES: &[FlagRule] = &[
+    // Crash tests
+    IgnoreRule {
+        settings: "rate load",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test sends one request after another, without pauses",
+    },
+    IgnoreRule {
+        settings: "op-timeout",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test waits for each response for up to --liveness-bound",
+    },
+    IgnoreRule {
+        settings: "min-ok",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test measures its coverage in crash points, not in operations",
+    },
+    IgnoreRule {
+        settings: "max-outage",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test does not check availability; --liveness-bound limits each recovery",
+    },
+    IgnoreRule {
+        settings: "nemesis-interval fault-timing overlap exclude upgrade-to",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test has no faults other than power failures",
+    },
+    IgnoreRule {
+        settings: "keep-data",
+        when: |spec, _| spec.config.crash_test,
+        reason: "a crash test keeps only the files of the states that fail",
+    },
+    // The workload
+    IgnoreRule {
+        settings: "keys value-bytes read-share",
+        when: |spec, _| has_workload_of_file(spec),
+        reason: "the system file defines the operations of this workload",
+    },
+    IgnoreRule {
+        settings: "keys",
+        when: |spec, _| runs(spec, "lease lock set counter queue unique-ids bank listing"),
+        reason: "this workload has no number of keys to choose",
+    },
+    IgnoreRule {
+        settings: "value-bytes",
+        when: |spec, _| is_built_in(spec) && !uses_etcd_api(spec),
+        reason: "this client gets plain numbers; only the client for etcd's API pads its values",
+    },
+    IgnoreRule {
+        settings: "value-bytes",
+        when: |spec, _| is_built_in(spec) && !runs(spec, "register"),
+        reason: "only the workload register pads its values",
+    },
+    IgnoreRule {
+        settings: "read-share",
+        when: |spec, _| has_fixed_mix(spec),
+        reason: "this workload has a fixed mix of operations",
+    },
+    IgnoreRule {
+        settings: "lie",
+        when: |spec, _| has_nothing_to_falsify(spec),
+        reason: "this workload sends no request that this lie can falsify; try --workload register",
+    },
+    IgnoreRule {
+        settings: "consistency",
+        when: |spec, _| has_only_check_programs(spec),
+        reason: "only the system file's own checks apply to this workload",
+    },
+    // The faults
+    IgnoreRule {
+        settings: "nemesis-interval fault-timing overlap exclude",
+        when: |spec, _| !has_faults(spec),
+        reason: "the test injects no faults",
+    },
+    IgnoreRule {
+        settings: "overlap",
+        when: |spec, _| !has_scheduled_faults(spec),
+        reason: "it applies to the faults of --nemesis, and the test has only triggers",
+    },
+    IgnoreRule {
+        settings: "nemesis-interval",
+        when: |spec, _| has_only_a_sequence(spec),
+        reason: "a sequence sets the time of every fault",
+    },
+    IgnoreRule {
+        settings: "nemesis-interval",
+        when: |spec, _| has_only_timed_pauses(spec),
+        reason: "this workload sets the times of its pauses",
+    },
+    IgnoreRule {
+        settings: "exclude",
+        when: |spec, _| has_only_a_sequence(spec) && !can_exclude_from_sequence(spec),
+        reason: "a sequence chooses its own targets; you can only exclude a node by its name",
+    },
+    // The cluster
+    IgnoreRule {
+        settings: "heartbeat-interval snapshot-count",
+        when: |spec, _| !configures_nodes(spec),
+        reason: "Tribunal passes it only to `--system etcd` and the bundled store",
+    },
+    IgnoreRule {
+        settings: "election-timeout",
+        when: |spec, _| !configures_nodes(spec) && !has_faults(spec),
+        reason: "for this system, it only sets the length of faults, and the test injects none",
+    },
+    IgnoreRule {
+        settings: "disk",
+        when: |spec, disk| disk == DiskMode::Real.name() && spec.disk().loses_unsynced_writes(),
+        reason: "crash tests, simulations and disk faults always use a disk that loses unsynced writes",
+    },
+    IgnoreRule {
+        settings: "keep-data",
+        when: |spec, _| matches!(spec.disk(), DiskModel::Simulated | DiskModel::Unknown),
+        reason: "Tribunal creates no data directories for these nodes",
+    },
+    IgnoreRule {
+        settings: "keep-data",
+        when: |spec, _| spec.checks.extensions.keys.has("compose"),
+        reason: "the volumes of containers are always removed",
+    },
+    IgnoreRule {
+        settings: "keep-data",
+        when: |spec, _| spec.checks.extensions.keys.has("hosts"),
+        reason: "on SSH hosts, `ssh.keep_data` in the system file decides whether data is kept",
+    },
+];
+
+/// Returns the flags that are set, with their values.
+pub(super) fn given(config: &RunConfig) -> BTreeMap<String, String> {
+    let mut flags = config.flags();
+
+    // This is the only flag with a rule that a run does not record.
+    if config.keep_data {
+        flags.insert("keep-data".to_owned(), true.to_string());
+    }
+    flags
+}
+
+/// Returns the reason why a flag has no effect on a run, or `None` if it has one.
+pub(super) fn reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static str> {
+    if OFF.contains(&(flag, value)) {
+        return None;
+    }
+
+    let mut rules = RULES.iter().filter(|rule| rule.names().any(|name| name == flag));
+    rules.find(|rule| (rule.when)(spec, value)).map(|rule| rule.reason)
+}
+
+/// A workload that is written in Rust can read any setting, so no rule applies to it.
+fn is_built_in(spec: &RunSpec) -> bool {
+    spec.clients.workload.profile().is_built_in
+}
+
+/// Returns true if the run has one of these built-in workloads.
+fn runs(spec: &RunSpec, workloads: &str) -> bool {
+    is_built_in(spec) && workloads.split(' ').any(|name| name == spec.clients.workload.name())
+}
+
+fn has_workload_of_file(spec: &RunSpec) -> bool {
+    let mut names = spec.checks.extensions.workload_names();
+    names.any(|name| name == spec.clients.workload.name())
+}
+
+fn uses_etcd_api(spec: &RunSpec) -> bool {
+    spec.clients.factory.protocol() == Protocol::Etcd
+}
+
+fn has_fixed_mix(spec: &RunSpec) -> bool {
+    match uses_etcd_api(spec) {
+        true => is_built_in(spec) && !runs(spec, "register"),
+        false => runs(spec, "unique-ids listing"),
+    }
+}
+
+fn has_nothing_to_falsify(spec: &RunSpec) -> bool {
+    match (spec.config.lie, uses_etcd_api(spec)) {
+        (Some(Lie::StaleRead), false) => runs(spec, "append rw-register queue log listing"),
+        (Some(Lie::LostWrite), false) => runs(spec, "rw-register unique-ids log"),
+        (Some(Lie::LostWrite), true) => runs(spec, "append kubernetes"),
+        _ => false,
+    }
+}
+
+fn has_only_check_programs(spec: &RunSpec) -> bool {
+    let programs = spec.checks.extensions.checks(spec.clients.workload.name());
+    programs.count() == spec.checks.history.len()
+}
+
+fn has_scheduled_faults(spec: &RunSpec) -> bool {
+    !spec.nemesis.kinds.is_empty() || !spec.nemesis.custom.is_empty()
+}
+
+fn has_faults(spec: &RunSpec) -> bool {
+    has_scheduled_faults(spec) || !spec.nemesis.triggers.is_empty()
+}
+
+fn has_only_a_sequence(spec: &RunSpec) -> bool {
+    // A simulation also fixes the schedule that it has drawn.
+    let is_drawn = spec.system.has_virtual_time && Script::named(&spec.record.fault_list).is_none();
+    spec.nemesis.fixed_schedule.is_some() && !is_drawn && spec.nemesis.triggers.is_empty()
+}
+
+/// Excluded nodes are spared when a fault starts, and custom faults choose their targets only then.
+fn can_exclude_from_sequence(spec: &RunSpec) -> bool {
+    let nemesis = &spec.nemesis;
+    !nemesis.custom.is_empty() || nemesis.exclusions.iter().any(|exclusion| exclusion.node().is_some())
+}
+
+fn has_only_timed_pauses(spec: &RunSpec) -> bool {
+    let nemesis = &spec.nemesis;
+    spec.clients.workload.profile().pause_longer_than.is_some()
+        && !spec.system.has_virtual_time
+        && nemesis.kinds.iter().eq([&FaultKind::Pause])
+        && nemesis.custom.is_empty()
+        && nemesis.overlap == 1
+        && nemesis.triggers.is_empty()
+}
+
+fn configures_nodes(spec: &RunSpec) -> bool {
+    spec.system.takes_etcd_flags() || spec.system.has_virtual_time
+}

@@ -1,0 +1,385 @@
+//! Turns what the user requested and what the backend can do into a [`RunSpec`].
+//!
+//! Nothing here reads a file, the clock or the environment. The only calls that leave this module are the
+//! [probes](crate::config::capabilities::Probe) in the capabilities, which are constants that are computed on first use.
+
+pub(crate) mod crash_test;
+pub mod ignored;
+mod nemesis;
+#[cfg(test)]
+pub(crate) mod tests;
+mod timing;
+mod triggers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use itertools::Itertools as _;
+use tribunal_checker::{Consistency, Options, convergence};
+use tribunal_workload::definition::{Profile, Protocol, Workload};
+use tribunal_world_process::{DiskMode, Snapshots};
+
+#[cfg(feature = "bundled")]
+pub(crate) use self::nemesis::SequenceTooLong;
+#[cfg(feature = "bundled")]
+pub(crate) use self::nemesis::needs_volatile_disk;
+use crate::config::capabilities::{Capabilities, Defaults, Feature, SystemTraits};
+use crate::config::client::SystemClient;
+use crate::config::extensions::Extensions;
+use crate::config::nemesis::tables::SequenceFile;
+use crate::config::settings::values::{LoadShape, consistency};
+use crate::config::spec::{
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, RunRecord, RunSpec, Unavailable,
+};
+use crate::config::{Check, ClientFactory, Registry, RunConfig};
+use crate::verdict::aspect::Aspect;
+
+const DEFAULT_WORKLOAD: &str = "register";
+pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
+
+/// Number of operations that clients must issue within `--max-outage`, so that some of them are writes.
+const OPERATIONS_PER_OUTAGE_MIN: f64 = 30.0;
+
+/// Everything that the user asked for, with the files that it names already read.
+pub(crate) struct Request<'a> {
+    pub config: RunConfig,
+    pub selection: &'a Selection,
+    pub extensions: Extensions,
+    /// The file that `--nemesis` names, if it names one.
+    pub sequence_file: Option<SequenceFile>,
+    pub seed: u64,
+    pub argv: Vec<String>,
+    pub started: String,
+}
+
+/// Registered parts that a test uses in addition to those that its settings name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Selection {
+    pub checks: Vec<String>,
+    pub faults: Vec<String>,
+    pub client: Option<String>,
+}
+
+/// Validates every setting, looks up every name, and fills in the defaults.
+pub(crate) fn resolve(
+    request: Request<'_>,
+    capabilities: Capabilities,
+    registry: &Registry,
+) -> anyhow::Result<RunSpec> {
+    let (config, defaults) = (&request.config, &capabilities.defaults);
+    require_features(config, &capabilities)?;
+    let name = config
+        .workload
+        .as_deref()
+        .or_else(|| crate::config::planted::workload(&config.defect));
+    let workload = registry.workloads().get(name.unwrap_or(DEFAULT_WORKLOAD))?;
+    let profile = workload.profile();
+    let cluster = ClusterSpec {
+        nodes: config.nodes.unwrap_or(defaults.nodes),
+        heartbeat: config.heartbeat_interval.unwrap_or(defaults.heartbeat),
+        election_timeout: config.election_timeout.unwrap_or(defaults.election_timeout),
+        has_volatile_disks: false,
+        network: capabilities.network.unwrap_or_default(),
+        upgrade_to: capabilities.upgrade_to.clone(),
+    };
+    ensure!(
+        cluster.election_timeout >= cluster.heartbeat * 5,
+        "--election-timeout must be at least five times --heartbeat-interval"
+    );
+    let clients = ClientSpec {
+        factory: client(&request, &capabilities, &*workload, registry)?,
+        count: config
+            .concurrency
+            .unwrap_or(defaults.concurrency)
+            .resolve(cluster.nodes),
+        keys: config.keys.unwrap_or(defaults.keys),
+        value_bytes: config.value_bytes.unwrap_or(defaults.value_bytes),
+        rate: config.rate.unwrap_or(defaults.rate),
+        kept_operations: None,
+        workload,
+    };
+    ensure!(
+        config.delete_share.is_none()
+            || clients.factory.protocol() == Protocol::Etcd && clients.workload.name() == "register",
+        "--delete-share needs the workload register and etcd's API"
+    );
+    let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
+    // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
+    let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / profile.slowdown;
+    let (specification, consistency) = guarantee(config, &capabilities.system, &*clients.workload)?;
+    let checks = CheckSpec {
+        history: history_checks(&request, clients.workload.name(), specification, registry)?,
+        extensions: request.extensions.clone(),
+        options: Options {
+            time: Some(config.check_time),
+            memory_bytes: config.check_memory,
+            steps: config.check_steps,
+            consistency,
+            ..Options::default()
+        },
+        liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
+        stops_at_crash: config.fail_fast,
+        ok_min: config.min_ok.unwrap_or((ok_default as u64).max(1)),
+    };
+    let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {
+        request: OptionalRequest::PrivateNetwork,
+        reason,
+    });
+    let mut spec = RunSpec {
+        config: config.clone(),
+        system: capabilities.system.clone(),
+        seed: request.seed,
+        time_limit,
+        record: record(&request, &capabilities, clients.workload.name(), &profile),
+        cluster,
+        clients,
+        nemesis: NemesisSpec::new(registry.faults().clone(), [].into()),
+        checks,
+        requested: ExplicitRequests {
+            faults: Vec::new(),
+            has_volatile_disk: requests_volatile_disk(config)
+                || config.disk.is_none() && defaults.prefers_volatile_disk,
+        },
+        unavailable: Vec::from_iter(fallback),
+    };
+    prepare_availability_check(&mut spec)?;
+    nemesis::resolve(&mut spec, &request, &capabilities)?;
+    triggers::resolve(&mut spec, &capabilities)?;
+    timing::resolve(&mut spec)?;
+    record_resolved_defaults(&mut spec, defaults);
+    Ok(spec)
+}
+
+/// Makes sure that the workload and the faults can show an outage that exceeds `--max-outage`.
+fn prepare_availability_check(spec: &mut RunSpec) -> anyhow::Result<()> {
+    let Some(limit) = spec.config.max_outage else {
+        return Ok(());
+    };
+    ensure!(
+        spec.config.load != Some(LoadShape::Bursts),
+        "the pauses between bursts would count as outages; remove --load or --max-outage"
+    );
+    let rate_min = (OPERATIONS_PER_OUTAGE_MIN / limit.as_secs_f64()).ceil();
+    ensure!(
+        spec.clients.rate >= rate_min,
+        "at this rate, the gaps between writes would count as outages; use --rate {rate_min} or more, or raise --max-outage"
+    );
+    // A fault lasts for at least half of the interval.
+    let interval = (limit + Duration::from_secs(1)) * 2;
+    spec.config.nemesis_interval.get_or_insert(interval);
+    Ok(())
+}
+
+/// Records the faults that the default stands for on this system. A repetition gets every default as a flag, so the record
+/// also says which of them need not be exercised.
+fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
+    if defaults.depend_on_seed {
+        return;
+    }
+    let (config, flags) = (&spec.config, &mut spec.record.flags);
+    if config.nemesis.is_none() && defaults.default_faults_within.is_some() {
+        let kinds = spec.nemesis.kinds.iter().map(|kind| kind.name().to_owned());
+        let names = kinds.chain(spec.nemesis.custom.iter().cloned());
+        flags.insert(
+            "nemesis".to_owned(),
+            names.pad_using(1, |_| "none".to_owned()).join(","),
+        );
+    }
+    let optional = [
+        (Aspect::Faults, config.nemesis.is_none()),
+        (Aspect::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
+    ];
+    let optional = optional
+        .into_iter()
+        .filter_map(|(aspect, is_default)| is_default.then_some(aspect));
+    let allowed = optional.chain(config.allow_untested.iter().copied()).sorted().dedup();
+    let allowed = allowed.map(Aspect::id).join(",");
+    flags.extend((!allowed.is_empty()).then(|| ("allow-untested".to_owned(), allowed)));
+}
+
+/// Rejects flags for features that the backend lacks.
+fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
+    let features = [
+        (Feature::NetworkChoice, config.network.is_some()),
+        (Feature::VolatileDisk, requests_volatile_disk(config)),
+        (Feature::Upgrade, config.upgrade_to.is_some()),
+        (Feature::SnapshotSettings, config.snapshots() != Snapshots::default()),
+        (Feature::CatchupEntries, config.snapshot_catchup_entries.is_some()),
+        (Feature::Lie, config.lie.is_some()),
+        (Feature::FailFast, config.fail_fast),
+    ];
+    let system = &capabilities.system;
+    ensure!(
+        config.etcd_flag.is_empty() || system.takes_etcd_flags(),
+        "--etcd-flag needs real nodes of etcd or the bundled store; a system file has its flags in `command`"
+    );
+    ensure!(
+        config.load.is_none() && config.read_share.is_none() && config.delete_share.is_none()
+            || !system.has_virtual_time,
+        "in simulation, the seed chooses the load; remove --load, --read-share and --delete-share"
+    );
+    if config.isolation.is_some() {
+        let client = capabilities.system.built_in_client.as_ref();
+        ensure!(
+            client.is_some_and(|client| client.api.has_isolation()),
+            "--isolation needs a SQL database: a --url, or a system whose `api` is postgres or mysql"
+        );
+        ensure!(
+            config.isolation_level().is_some(),
+            "only `tribunal run` accepts `--isolation all`; name one level"
+        );
+    }
+    let mut requested = features.into_iter().filter(|(_, is_requested)| *is_requested);
+    requested.try_for_each(|(feature, _)| capabilities.require(feature))
+}
+
+fn requests_volatile_disk(config: &RunConfig) -> bool {
+    config.disk.as_deref() == Some(DiskMode::Volatile.name())
+}
+
+/// Returns the kind of client, if it can run the workload.
+fn client(
+    request: &Request<'_>,
+    capabilities: &Capabilities,
+    workload: &dyn Workload,
+    registry: &Registry,
+) -> anyhow::Result<Arc<dyn ClientFactory>> {
+    let (system, workload_name) = (&capabilities.system, workload.name());
+    let custom = request.selection.client.as_deref();
+    let client = registry
+        .clients()
+        .get(custom.unwrap_or(SystemClient::name_for(system.protocol)))?;
+    if let Some(name) = custom {
+        let supported = capabilities.require(Feature::CustomParts);
+        supported.map_err(|lack| anyhow!("the client {name} {lack}"))?;
+        // Without a system file, replicas are compared through the client.
+        ensure!(
+            system.protocol == Protocol::Messages
+                || system.has_configured_client
+                || client.protocol() == Protocol::Etcd,
+            "the client {name} does not use etcd's API, so it needs a system file"
+        );
+    } else if let Some(built_in) = &system.built_in_client {
+        ensure!(
+            system.functions.contains_key(workload_name),
+            "the {} client does not support the workload {workload_name}; it supports: {}",
+            built_in.api.name,
+            system.functions.keys().join(", ")
+        );
+    } else if workload.profile().is_built_in {
+        // A system file lists the functions of built-in workloads only.
+        capabilities.require(Feature::BuiltInWorkloads)?;
+        if let Some(file) = system.program.as_ref().filter(|_| system.has_configured_client) {
+            ensure!(
+                system.functions.contains_key(workload_name),
+                "the client in {} does not support the workload {workload_name}; it supports: {}",
+                file.display(),
+                system.functions.keys().join(", ")
+            );
+        }
+    }
+    match client.protocol() {
+        protocol if workload.supports(protocol) => Ok(client),
+        Protocol::Etcd => bail!(
+            "the workload {workload_name} needs your own client; create a system file with `tribunal init` and pass \
+             it to --system"
+        ),
+        _ => bail!("the workload {workload_name} needs a client for etcd's API"),
+    }
+}
+
+/// Returns the checks of the history. The first is the system file's model, or else the workload's own check.
+fn history_checks(
+    request: &Request<'_>,
+    name: &str,
+    specification: Option<&str>,
+    registry: &Registry,
+) -> anyhow::Result<Vec<Arc<dyn Check>>> {
+    let mut checks = Vec::from_iter(request.extensions.model(name));
+    ensure!(
+        checks.is_empty() || !specification.is_some_and(convergence::is_eventual),
+        "your model of {name} cannot be checked for eventual consistency; remove one of them"
+    );
+    let own = specification.filter(|_| checks.is_empty());
+    let selected = request.selection.checks.iter().map(String::as_str);
+    for check in own.into_iter().chain(selected).unique() {
+        checks.push(registry.checks().get(check)?);
+    }
+    checks.extend(request.extensions.checks(name));
+    ensure!(
+        !checks.is_empty(),
+        "nothing checks the workload {name}; give it a model or a check"
+    );
+    Ok(checks)
+}
+
+/// Returns the specification and the model for what the flag or else the system guarantees. No model means the strongest.
+fn guarantee<'a>(
+    config: &RunConfig,
+    system: &SystemTraits,
+    workload: &'a dyn Workload,
+) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
+    let (own, workload) = (workload.specification(), workload.name());
+    let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
+        (Some(name), _) => ("--consistency".to_owned(), name),
+        (None, Some(name)) => (format!("guarantees.{workload}"), name),
+        (None, None) => return Ok((own, None)),
+    };
+    if name == convergence::EVENTUAL {
+        let eventual = own.and_then(convergence::eventual_specification);
+        ensure!(
+            eventual.is_some(),
+            "{source}: eventual consistency applies to set, counter and register, not to {workload}"
+        );
+        return Ok((eventual, None));
+    }
+    let model = consistency(name).map_err(|error| anyhow!("{source}: {error}"))?;
+    Ok((own, Some(model)))
+}
+
+/// Returns the value of `--nemesis`, or its default.
+fn fault_list<'a>(config: &'a RunConfig, defaults: &Defaults, profile: &Profile) -> &'a str {
+    let of_workload = profile.default_faults.filter(|_| defaults.workload_chooses_faults);
+    config.nemesis.as_deref().or(of_workload).unwrap_or(defaults.nemesis)
+}
+
+fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, profile: &Profile) -> RunRecord {
+    let defaults = &capabilities.defaults;
+    let mut config = with_defaults(request.config.with_seed(request.seed), defaults, profile);
+    config.workload = Some(workload.to_owned());
+    let usual = with_defaults(RunConfig::from_words(&[]), defaults, &Profile::default()).flags();
+    let mut changed_flags = config.flags();
+    changed_flags.retain(|flag, value| usual.get(flag) != Some(value));
+    // A repetition must get the same network, even on a machine where `auto` would choose another one.
+    config.network = capabilities.network;
+    RunRecord {
+        argv: request.argv.clone(),
+        started: request.started.clone(),
+        flags: config.flags(),
+        changed_flags,
+        fault_list: config.nemesis.unwrap_or_default(),
+        command: None,
+    }
+}
+
+/// Writes the defaults into the settings, so that a run repeats even after a later release has changed them.
+fn with_defaults(mut config: RunConfig, defaults: &Defaults, profile: &Profile) -> RunConfig {
+    config.system = config.url.is_empty().then(|| config.system().to_owned());
+    config.nemesis = Some(fault_list(&config, defaults, profile).to_owned());
+    config.workload.get_or_insert_with(|| DEFAULT_WORKLOAD.to_owned());
+    config.concurrency.get_or_insert(defaults.concurrency);
+    config.time_limit.get_or_insert(defaults.time_limit);
+    config.op_timeout = Some(config.op_timeout());
+    config.liveness_bound.get_or_insert(DEFAULT_LIVENESS_BOUND);
+    config.disk = config.disk.or(defaults.disk.map(str::to_owned));
+    if !defaults.depend_on_seed {
+        config.nodes.get_or_insert(defaults.nodes);
+        config.keys.get_or_insert(defaults.keys);
+        config.value_bytes.get_or_insert(defaults.value_bytes);
+        config.rate.get_or_insert(defaults.rate);
+        config.heartbeat_interval.get_or_insert(defaults.heartbeat);
+        config.election_timeout.get_or_insert(defaults.election_timeout);
+    }
+    config
+}

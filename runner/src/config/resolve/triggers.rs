@@ -1,0 +1,126 @@
+//! Parses the triggers of a run, and checks that each of them can fire.
+
+use anyhow::{anyhow, bail, ensure};
+use itertools::Itertools as _;
+use tribunal_history::{FaultKind, NodeId, Select};
+use tribunal_nemesis::Plan;
+
+use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
+use crate::config::capabilities::{Capabilities, Feature, Leadership};
+use crate::config::nemesis::trigger::{Event, Target, Trigger};
+use crate::config::nemesis::trigger_set::{SCENARIO_FAULTS, TriggerSet, may_target};
+use crate::config::spec::{OptionalRequest, RunSpec};
+
+/// The value of `--trigger` that records crash points without trying them.
+const OBSERVE: &str = "observe";
+
+/// Adds the values of `--trigger`, or else the triggers of the system file, and the events of the sequence.
+pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+    let mut set = parse(spec)?;
+    if set.is_empty() {
+        return Ok(());
+    }
+    capabilities.require(Feature::Triggers)?;
+    for trigger in &set.triggers {
+        let checked = check(trigger, spec, capabilities);
+        checked.map_err(|error| anyhow!("cannot use the trigger `{trigger}`: {error}"))?;
+    }
+    let events = set.triggers.iter().map(|trigger| &trigger.event);
+    let events = events.chain(set.steps.iter().map(|(_, event)| event)).collect_vec();
+    ensure!(
+        spec.system.leadership != Leadership::Unknown
+            || !events.iter().any(|event| matches!(event, Event::LeaderChange)),
+        "`on leader-change` needs a `leader` command in the system file"
+    );
+    // Only Tribunal's file system shows file operations. Crash points can do with log lines alone.
+    let needs_files = events.iter().any(|event| matches!(event, Event::File { .. }));
+    let has_points = set.is_observed || events.iter().any(|event| matches!(event, Event::CrashPoints));
+    let probe = capabilities.volatile_disks.as_ref();
+    if let Some(probe) = probe.filter(|_| needs_files || has_points) {
+        match probe.obstacle() {
+            None => set.needs_disks = true,
+            Some(reason) if needs_files => bail!("a trigger on a file operation needs FUSE: {reason}"),
+            Some(reason) => spec.do_without(OptionalRequest::FileEvents, reason),
+        }
+    }
+    let is_usable = |(kind, _): &(FaultKind, u32)| capabilities.faults.contains(kind) && fits_cluster(*kind, spec);
+    set.scenario_faults = SCENARIO_FAULTS.into_iter().filter(is_usable).collect();
+    spec.nemesis.triggers = set;
+    Ok(())
+}
+
+/// Returns true if the cluster has enough nodes for this kind of fault.
+fn fits_cluster(kind: FaultKind, spec: &RunSpec) -> bool {
+    let plan = Plan::new(spec.seed, spec.cluster.nodes, [kind].into(), spec.time_limit);
+    !plan.applicable().is_empty()
+}
+
+fn parse(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
+    let mut set = TriggerSet::default();
+    if spec.config.trigger.is_empty() {
+        set.triggers.clone_from(&spec.checks.extensions.nemesis.triggers);
+    }
+    let custom = spec.nemesis.registered.custom_names();
+    for text in &spec.config.trigger {
+        match text.trim() {
+            "none" => {}
+            OBSERVE => set.is_observed = true,
+            text => {
+                let trigger = Trigger::parse(text, &custom);
+                set.triggers
+                    .push(trigger.map_err(|error| anyhow!("--trigger {text:.80?}: {error}"))?);
+            }
+        }
+    }
+    for (step, event) in spec.nemesis.sequence.iter().flat_map(|drawn| &drawn.triggers) {
+        set.steps.push((step.clone(), event.parse()?));
+    }
+    Ok(set)
+}
+
+fn check(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+    let kind = trigger.fault.kind();
+    if let Some(name) = trigger.custom_fault() {
+        if check_custom_fault(name, spec, capabilities, &capabilities.faults)? {
+            choose_disks(spec, capabilities, true, false)?;
+        }
+    } else if let Some(error) = capabilities.missing_faults.get(&kind) {
+        bail!("{error}");
+    }
+    ensure!(
+        kind == FaultKind::Recorded || capabilities.faults.contains(&kind),
+        "this system does not support {kind}"
+    );
+    ensure!(
+        kind.group() != "partition" || spec.nodes_max() > 1,
+        "a single node has no links; raise --nodes"
+    );
+    ensure!(
+        kind == FaultKind::Recorded || spec.spares() > 0 || fits_cluster(kind, spec),
+        "the cluster is too small for {kind}; raise --nodes"
+    );
+    ensure!(
+        kind != FaultKind::Upgrade || spec.cluster.upgrade_to.is_some(),
+        "pass the other version to --upgrade-to"
+    );
+    if needs_volatile_disk(&kind) {
+        choose_disks(spec, capabilities, true, false)?;
+    }
+    let select = match trigger.target {
+        Some(Target::Leader) => Select::Leader { otherwise: NodeId(1) },
+        Some(Target::Majority) => Select::Majority { first: NodeId(1) },
+        Some(Target::All) => Select::All,
+        Some(Target::Node | Target::Other) | None if spec.cluster.nodes > 1 => return Ok(()),
+        Some(Target::Other) => bail!("there is no other node; raise --nodes"),
+        Some(Target::Node) | None => Select::All,
+    };
+    ensure!(
+        trigger.target != Some(Target::Leader) || spec.system.leadership != Leadership::Unknown,
+        "add a `leader` command to the system file"
+    );
+    ensure!(
+        may_target(spec, &trigger.fault, &select),
+        "its target is excluded; choose another one, or add --exclude none"
+    );
+    Ok(())
+}

@@ -1,0 +1,249 @@
+//! Runs the steps of a schedule through the faults in the registry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::{Fault as Scheduled, FaultKind, NodeId, Select, Step};
+use tribunal_nemesis::triggers::Triggers;
+use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target, fault_name};
+use tribunal_world_process::Harness;
+
+use crate::config::fault::injection::{Action, Injection};
+use crate::config::spec::{NemesisSpec, RunSpec};
+use crate::config::{Fault, Node};
+use crate::support::threads::blocking;
+
+/// A world's target that looks each fault up in the registry, and respects the run's exclusions.
+pub(crate) struct RegistryTarget<T> {
+    world: T,
+    nemesis: NemesisSpec,
+    triggers: Option<Arc<dyn Triggers>>,
+    nodes: BTreeMap<NodeId, Node>,
+    seed: u64,
+    /// The names of the custom faults that are requests to the store. Other faults may hit their nodes meanwhile.
+    maintenance: Vec<String>,
+    /// Number of turns that each custom fault has had.
+    turns: BTreeMap<String, u64>,
+    active: Vec<ActiveFault>,
+}
+
+/// A fault that has started and has not been undone.
+struct ActiveFault {
+    scheduled: Scheduled,
+    targets: Vec<NodeId>,
+    fault: Arc<dyn Fault>,
+    /// The actions that have begun, in order. Each has its proof if it was a successful call of [`Fault::start`].
+    actions: Vec<(Action, Option<String>)>,
+}
+
+impl<T: Target> RegistryTarget<T> {
+    pub fn new(
+        world: T,
+        spec: &RunSpec,
+        nodes: impl Iterator<Item = Node>,
+        triggers: Option<Arc<dyn Triggers>>,
+    ) -> Self {
+        Self {
+            world,
+            nemesis: spec.nemesis.clone(),
+            triggers,
+            nodes: nodes.map(|node| (node.id(), node)).collect(),
+            seed: spec.seed,
+            maintenance: spec.checks.extensions.maintenance.clone(),
+            turns: BTreeMap::new(),
+            active: Vec::new(),
+        }
+    }
+
+    fn find(&self, scheduled: &Scheduled) -> Result<Arc<dyn Fault>, FaultError> {
+        match scheduled {
+            Scheduled::Recorded { name } => self.nemesis.registered.get(name).map_err(fault_error),
+            // A custom fault may have taken the name of a kind that a group or `all` still draws.
+            built_in => Ok(Arc::new(built_in.kind())),
+        }
+    }
+
+    fn position(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Option<usize> {
+        let mut active = self.active.iter();
+        active.rposition(|fault| fault.scheduled == *scheduled && fault.targets == targets)
+    }
+
+    /// Returns the target of a custom fault. Its turns begin with a node that the seed selects.
+    fn next_turn(&mut self, scheduled: &Scheduled) -> Option<Select> {
+        let (target, members) = (self.find(scheduled).ok()?.target(), self.world.nodes());
+        let turn = self.turns.entry(fault_name(scheduled).to_owned()).or_insert(self.seed);
+        *turn = turn.wrapping_add(1);
+        let node = members[turn.checked_rem(members.len() as u64)? as usize];
+        let exclusions = self.nemesis.exclusions.iter();
+        exclusions
+            .filter(|exclusion| exclusion.applies_to(scheduled))
+            .try_fold(target.select(node), |select, exclusion| {
+                exclusion.instead_of(&select, members.len() as u16)
+            })
+    }
+
+    /// Calls a method of a custom fault for a node, on a thread on which it may block.
+    fn call<R: Send + 'static>(
+        &self,
+        fault: &Arc<dyn Fault>,
+        id: NodeId,
+        method: fn(&dyn Fault, &Node) -> io::Result<R>,
+    ) -> impl Future<Output = Result<R, FaultError>> + use<T, R> {
+        let (fault, node) = (Arc::clone(fault), self.nodes.get(&id).cloned());
+        async move {
+            let node = node.ok_or_else(|| FaultError(format!("there is no node {id}")))?;
+            let result = blocking(move || method(&*fault, &node)).await;
+            result.map_err(fault_error)?.map_err(fault_error)
+        }
+    }
+
+    /// Undoes the actions of an active fault, the latest first.
+    async fn undo(&mut self, index: usize) -> Result<(), FaultError> {
+        let mut result = Ok(());
+        // An action is removed only after it is undone, so that a heal can finish what a timeout interrupted.
+        while let Some((action, _)) = self.active[index].actions.last().cloned() {
+            match action {
+                Action::Apply(primitive, nodes) => result = result.and(self.world.stop(&primitive, &nodes).await),
+                Action::Start(id) => {
+                    let stopped = self.call(&self.active[index].fault, id, |fault, node| fault.stop(node));
+                    stopped.await?;
+                }
+            }
+            self.active[index].actions.pop();
+        }
+        self.active.remove(index);
+        result
+    }
+}
+
+fn fault_error(error: impl ToString) -> FaultError {
+    FaultError(error.to_string())
+}
+
+impl<T: Target> Target for RegistryTarget<T> {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.world.nodes()
+    }
+
+    fn spares(&self) -> Vec<NodeId> {
+        self.world.spares()
+    }
+
+    fn settles_within(&self) -> Duration {
+        self.world.settles_within()
+    }
+
+    fn abilities(&self) -> BTreeSet<FaultKind> {
+        self.world.abilities()
+    }
+
+    fn leader(&mut self) -> impl Future<Output = Option<NodeId>> + Send {
+        self.world.leader()
+    }
+
+    fn restarted(&self) -> Option<NodeId> {
+        self.world.restarted()
+    }
+
+    fn retarget(&mut self, step: &Step) -> Option<Retarget> {
+        let written = self.nemesis.sequence.iter().flat_map(|drawn| &drawn.retargets);
+        match (written.rev().find(|(other, _)| other == step), &step.fault) {
+            (Some((_, retarget)), _) => Some(retarget.clone()),
+            (None, Scheduled::Recorded { .. }) => self.next_turn(&step.fault).map(Retarget::To),
+            (None, _) => None,
+        }
+    }
+
+    fn triggers(&self) -> Option<Arc<dyn Triggers>> {
+        self.triggers.clone()
+    }
+
+    fn may_hit(&self, scheduled: &Scheduled, node: NodeId) -> bool {
+        let protects = |exclusion: &Exclusion| exclusion.node() == Some(node) && exclusion.applies_to(scheduled);
+        self.world.may_hit(scheduled, node) && !self.nemesis.exclusions.iter().any(protects)
+    }
+
+    fn footprint(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Footprint {
+        let all = self.nodes.keys().copied().collect_vec();
+        let Ok(fault) = self.find(scheduled) else {
+            return Footprint::default();
+        };
+        if fault.during().is_none() && self.maintenance.iter().any(|name| name == fault.name()) {
+            return Footprint::default();
+        }
+        let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
+        let footprints = actions.iter().map(|action| match action {
+            Action::Apply(primitive, nodes) => Footprint::of(primitive, nodes, &all),
+            Action::Start(node) => Footprint::of(scheduled, &[*node], &all),
+        });
+        footprints.fold(Footprint::default(), Footprint::and)
+    }
+
+    async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
+        let (fault, index) = (self.find(scheduled)?, self.active.len());
+        let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
+        if let Scheduled::Recorded { name } = scheduled {
+            let targets = targets.iter().join(" ");
+            Harness::current().log(|| tracing::info!(name, targets, "starting a custom fault"));
+        }
+        if actions.is_empty() {
+            return Err(FaultError("it does nothing in this cluster".to_owned()));
+        }
+        self.active.push(ActiveFault {
+            scheduled: scheduled.clone(),
+            targets: targets.to_vec(),
+            fault: Arc::clone(&fault),
+            actions: Vec::new(),
+        });
+        for (number, action) in actions.into_iter().enumerate() {
+            // Recorded before it begins, so that it is undone even if only a part of it succeeded.
+            self.active[index].actions.push((action.clone(), None));
+            match action {
+                Action::Apply(primitive, nodes) => self.world.start(&primitive, &nodes).await?,
+                Action::Start(id) => {
+                    let started = self.call(&fault, id, |fault, node| fault.start(node));
+                    self.active[index].actions[number].1 = Some(started.await?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn effect(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Effect {
+        let Some(index) = self.position(scheduled, targets) else {
+            return Effect::NotYet("it is not in effect".to_owned());
+        };
+        let mut proofs = Vec::new();
+        for (action, proof) in self.active[index].actions.clone() {
+            match action {
+                Action::Start(_) => proofs.extend(proof),
+                Action::Apply(primitive, nodes) => match self.world.effect(&primitive, &nodes).await {
+                    Effect::Proved(proof) => proofs.push(proof),
+                    not_yet @ Effect::NotYet(_) => return not_yet,
+                },
+            }
+        }
+        Effect::Proved(proofs.join("; "))
+    }
+
+    async fn stop(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
+        match self.position(scheduled, targets) {
+            Some(index) => self.undo(index).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The world undoes its own actions all at once, so only the calls of [`Fault::stop`] are left to do here.
+    async fn heal(&mut self) -> Result<(), FaultError> {
+        let mut result = Ok(());
+        for index in (0..self.active.len()).rev() {
+            let actions = &mut self.active[index].actions;
+            actions.retain(|(action, _)| matches!(action, Action::Start(_)));
+            result = result.and(self.undo(index).await);
+        }
+        result.and(self.world.heal().await)
+    }
+}

@@ -1,0 +1,66 @@
+//! The phases of a run on a started cluster: clients, faults, triggers and the recorder.
+
+pub(crate) mod built_in_client;
+pub(crate) mod bursts;
+pub(crate) mod fail_fast;
+pub(crate) mod fault_target;
+pub(crate) mod phases;
+mod progress;
+pub mod recorder;
+pub(crate) mod timing;
+pub(crate) mod triggers;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use tribunal_checker::Consistency;
+use tribunal_history::Schedule;
+use tribunal_world_process::ToolEnv;
+use tribunal_world_process::logs::LogFeed;
+
+pub use self::progress::{Progress, Quiet, Stage};
+use self::triggers::PointHistory;
+use crate::checks::load::MachineLoad;
+use crate::config::spec::RunSpec;
+use crate::execution::built_in_client::ActiveClient;
+use crate::execution::recorder::Recorder;
+use crate::output::run_dir::RunDir;
+
+/// A run in real time, from the creation of its directory to its checks.
+#[derive(Clone, Copy)]
+pub(crate) struct ActiveRun<'a> {
+    pub spec: &'a RunSpec,
+    pub env: &'a ToolEnv,
+    pub dir: &'a RunDir,
+    pub schedule: &'a Schedule,
+    pub recorder: &'a Recorder,
+    pub logs: &'a LogFeed,
+    pub load: &'a MachineLoad,
+    pub built_in: Option<&'a ActiveClient>,
+    /// The crash points that related tests have tried.
+    pub crash_points: Option<&'a PointHistory>,
+    /// Ends the run early when set.
+    pub stop: &'a Arc<AtomicBool>,
+    pub progress: &'a dyn Progress,
+}
+
+impl ActiveRun<'_> {
+    /// Returns the model to check, as far as it is known; `None` for the strongest one.
+    pub fn consistency(&self) -> Option<Consistency> {
+        let own = self.spec.checks.options.consistency;
+        own.or_else(|| Consistency::named(self.built_in?.client.setup()?.consistency?))
+    }
+
+    /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
+    pub fn refined_spec(&self) -> RunSpec {
+        let mut spec = self.spec.clone();
+        spec.checks.options.consistency = self.consistency();
+        if let Some(setup) = self.built_in.and_then(|active| active.client.setup()) {
+            for functions in spec.system.functions.values_mut() {
+                functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
+            }
+            spec.system.key_rotation = Some(Default::default());
+        }
+        spec
+    }
+}

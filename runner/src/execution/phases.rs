@@ -1,0 +1,402 @@
+//! The phases of a run on a started cluster, in any world: safety under faults, heal, liveness, final reads.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tribunal_checker::convergence;
+use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
+use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
+use tribunal_nemesis::drive::{NemesisResult, drive_with};
+use tribunal_workload::{Client as _, ClientIndex, Generator, Recorder as _, RegisterSettings, Settings, Worker};
+use tribunal_world::{TaskLost, World};
+use tribunal_world_process::Harness;
+
+use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
+use crate::checks::observations::Observations;
+use crate::config::capabilities::ReplicaComparison;
+use crate::config::spec::{RunSpec, TimingBounds};
+use crate::execution::bursts::LoadControl;
+use crate::execution::recorder::Recorder;
+use crate::execution::timing::RunObserver;
+use crate::execution::{ActiveRun, Progress, Stage};
+
+/// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
+const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Interval between two checks of a condition that the run waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time before the final reads in which a store that allows stale reads must make acknowledged writes visible.
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+
+/// A run on a started cluster.
+pub(crate) struct Phases<'a, W> {
+    pub spec: &'a RunSpec,
+    pub world: &'a W,
+    pub recorder: &'a Recorder,
+    /// Ends the run early when set.
+    pub stop: &'a Arc<AtomicBool>,
+    pub progress: &'a dyn Progress,
+    /// Pauses the clients; without it, the load is steady.
+    pub load: Option<Arc<LoadControl>>,
+}
+
+impl<'a, W: World> Phases<'a, W> {
+    pub fn of(run: ActiveRun<'a>, world: &'a W) -> Self {
+        Self {
+            spec: run.spec,
+            world,
+            recorder: run.recorder,
+            stop: run.stop,
+            progress: run.progress,
+            load: Some(Arc::new(LoadControl::new(run.spec, run.recorder))),
+        }
+    }
+
+    /// Runs all phases, and adds to `seen` what they found beside the history.
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
+        let keys = self.safety(schedule, seen).await;
+        if self.stopped() {
+            return;
+        }
+        let (profile, bound) = (self.spec.clients.workload.profile(), self.spec.checks.liveness_bound);
+        if profile.checks_liveness {
+            self.progress.stage(Stage::Liveness);
+            self.begin(Phase::Liveness);
+            let progress = self.on_each_node(self.spec.clients.count, seen, move |mut state| async move {
+                let (worker, generator) = state.work();
+                tribunal_workload::liveness(worker, generator, bound).await
+            });
+            seen.progress = Some(progress.await).filter(|_| !self.stopped());
+        }
+        let clock = self.world.env().clock();
+        let converging = self
+            .spec
+            .checks
+            .specification()
+            .filter(|name| convergence::applies_to(name));
+        if let Some(specification) = converging {
+            self.await_convergence(specification, &keys, seen).await;
+        }
+        let catch_up = CATCH_UP_TIME * u32::from(converging.is_none() && self.spec.checks.allows_stale_reads());
+        let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
+        while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
+            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+        }
+        if self.stopped() {
+            return;
+        }
+        self.progress.stage(Stage::FinalReads);
+        self.begin(Phase::FinalReads);
+        let first = self.spec.clients.count + self.spec.nodes_max();
+        let reads = self.on_each_node(first, seen, move |mut state| {
+            let keys = keys.clone();
+            async move {
+                let (worker, generator) = state.work();
+                tribunal_workload::final_reads(worker, generator, &keys, bound).await
+            }
+        });
+        let reads = reads.await;
+        seen.final_reads = Some(reads);
+        if self.spec.system.replica_comparison == ReplicaComparison::Never {
+            return;
+        }
+        // There are no writes from here on.
+        let mut rest = Agreement::default();
+        self.members(self.spec.config.op_timeout())
+            .rest(self.world.env(), bound, &mut rest)
+            .await;
+        if let Some(difference) = &mut rest.difference {
+            difference.seen = self.recorder.elapsed();
+        }
+        seen.agreement = Some(seen.agreement.take().unwrap_or_default().and(rest));
+    }
+
+    /// Reads through every node until the final reads would miss nothing, or until that has not come closer for the
+    /// liveness bound. Replicas catch up meanwhile, and a queue redelivers its messages.
+    async fn await_convergence(&self, specification: &str, keys: &BTreeSet<String>, seen: &mut Observations) {
+        let (clock, bound) = (self.world.env().clock(), self.spec.checks.liveness_bound);
+        let places = (self.spec.clients.count..).zip(self.world.nodes());
+        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        for state in &mut clients {
+            state.generator.defer_drain();
+        }
+        self.start_clients(&mut clients).await;
+        let (mut fewest, mut since) = (usize::MAX, clock.monotonic());
+        while !self.stopped() {
+            let tasks = clients.into_iter().map(|mut state| {
+                let keys = keys.clone();
+                state.process = state.recorder.new_process();
+                self.world.spawn(state.lane.index, async move {
+                    let (worker, generator) = state.work();
+                    tribunal_workload::final_reads(worker, generator, &keys, bound).await;
+                    state
+                })
+            });
+            clients = join(tasks.collect(), seen).await;
+            let missing = match self.recorder.events() {
+                Ok(events) => convergence::missing(specification, &events),
+                Err(error) => return seen.harness_errors.push(format!("cannot read the history: {error}")),
+            };
+            if missing < fewest {
+                (fewest, since) = (missing, clock.monotonic());
+            }
+            let waited = clock.monotonic().saturating_sub(since);
+            if missing == 0 || waited >= bound {
+                return;
+            }
+            // Each round reads the whole history, so the rounds get rarer.
+            let next = clock.monotonic() + (waited / 2).max(POLL_INTERVAL).min(bound - waited);
+            while !self.stopped() && clock.monotonic() < next {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
+    async fn safety(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
+        let nodes = self.world.homes();
+        let of_client = |number| self.client(nodes[number as usize % nodes.len()], number);
+        let mut clients: Vec<_> = (0..self.spec.clients.count).map(of_client).collect();
+        self.start_clients(&mut clients).await;
+        self.progress.stage(Stage::Safety);
+        self.begin(Phase::Safety);
+        if let Some(first) = clients.first_mut() {
+            self.set_up(first, seen).await;
+        }
+        // With adaptive timing, the end is not known yet, so the clients work until they are told to stop.
+        let extended = self
+            .spec
+            .nemesis
+            .adaptive_timing
+            .map(|bounds| (bounds, Arc::<AtomicBool>::default()));
+        let limit = extended.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
+        let mut tasks = Vec::new();
+        for (number, mut state) in (0..).zip(clients) {
+            if let Some((_, is_over)) = &extended {
+                state.stop = Arc::clone(is_over);
+            }
+            let load = self.load.clone();
+            tasks.push(self.world.spawn(number, async move {
+                let (worker, generator) = state.work();
+                let is_paused = || load.as_ref().is_some_and(|load| load.is_paused());
+                tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
+            }));
+        }
+        let over = Arc::new(AtomicBool::new(false));
+        let is_watched = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
+        let watching = is_watched.then(|| self.watch(&over));
+        let mut target = self.world.target();
+        let env = self.world.env();
+        let driven = match &extended {
+            Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
+            None => tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.stop).await,
+        };
+        let mut keys = BTreeSet::new();
+        for report in join(tasks, seen).await {
+            keys.extend(report.keys);
+        }
+        over.store(true, Ordering::SeqCst);
+        if let Some(watching) = watching {
+            seen.agreement = join(vec![watching], seen).await.pop();
+        }
+        // No fault is active between two faults of the schedule, so the heal is short unless the run was cut short.
+        self.progress.stage(Stage::Heal);
+        self.begin(Phase::Heal);
+        if let Err(error) = driven.healed {
+            seen.harness_errors
+                .push(format!("a fault could not be undone: {error}"));
+        }
+        keys
+    }
+
+    /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
+    async fn drive_adaptively(
+        &self,
+        target: &mut W::Target,
+        schedule: &Schedule,
+        bounds: TimingBounds,
+        is_over: &AtomicBool,
+    ) -> NemesisResult {
+        let (env, recorder, progress) = (self.world.env(), self.recorder, self.progress);
+        let (began, limit, end) = (env.clock().monotonic(), self.spec.time_limit, OnceLock::new());
+        let drive = async {
+            let observer = RunObserver { recorder, progress };
+            let mut timing = bounds.timing(&observer);
+            let driven = drive_with(env, target, recorder, (schedule, Some(&mut timing)), limit, self.stop).await;
+            end.get_or_init(|| began + limit + timing.delay());
+            driven
+        };
+        let stop_clients = async {
+            while !self.stopped() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+            is_over.store(true, Ordering::SeqCst);
+        };
+        futures_util::future::join(drive, stop_clients).await.0
+    }
+
+    /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
+    async fn set_up(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
+        if state.generator.setup().is_empty() {
+            return;
+        }
+        let (mut worker, generator) = state.work();
+        // An indeterminate operation retires its process, so the setup has one of its own.
+        worker.process = worker.recorder.new_process();
+        let bound = self.spec.checks.liveness_bound;
+        if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
+            && !self.stop.swap(true, Ordering::SeqCst)
+        {
+            let error = format!("the setup operation `{function}` did not succeed within {bound:?}");
+            seen.harness_errors.push(error);
+        }
+    }
+
+    /// Compares the members repeatedly until `over` is set.
+    ///
+    /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
+    fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
+        let (members, recorder) = (self.members(ANSWER_WITHIN), self.recorder.clone());
+        let (over, stop) = (Arc::clone(over), Arc::clone(self.stop));
+        let ends = self.spec.config.fail_fast || self.spec.clients.workload.profile().isolates_divergence;
+        self.world.spawn(self.spec.total_clients(), async move {
+            let is_over = || over.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
+            let agreement = members.watch::<W::Env>(|| recorder.elapsed(), is_over).await;
+            if ends && agreement.difference.is_some() {
+                stop.store(true, Ordering::SeqCst);
+            }
+            agreement
+        })
+    }
+
+    /// Returns a client for each member, to compare their contents.
+    fn members(&self, within: Duration) -> Members<W::Client> {
+        let clients = (self.spec.total_clients()..).zip(self.world.nodes());
+        Members::new(clients.map(|(number, node)| self.world.client(number, node).1), within)
+    }
+
+    /// Runs `task` with a client at each node concurrently, and returns the results.
+    async fn on_each_node<T, F>(
+        &self,
+        first: u32,
+        seen: &mut Observations,
+        task: impl Fn(ClientState<W::Env, W::Client>) -> F,
+    ) -> Vec<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let places = (first..).zip(self.world.nodes());
+        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        self.start_clients(&mut clients).await;
+        let tasks = (first..).zip(clients);
+        let tasks = tasks
+            .map(|(number, state)| self.world.spawn(number, task(state)))
+            .collect();
+        join(tasks, seen).await
+    }
+
+    /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
+    /// clients are ready at once.
+    async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
+        if !self.spec.system.has_configured_client {
+            return;
+        }
+        let clock = self.world.env().clock();
+        let until = clock.monotonic().saturating_add(CLIENTS_WITHIN);
+        let starts = clients.iter_mut().map(|state| async move {
+            let within = Settings::CONNECT_TIMEOUT;
+            while !self.stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+        });
+        futures_util::future::join_all(starts).await;
+    }
+
+    /// Returns everything that client `number` of the run needs.
+    fn client(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
+        let lane = ClientIndex {
+            index: number,
+            count: self.spec.total_clients(),
+        };
+        let keys = NonZeroU32::new(self.spec.clients.keys).unwrap_or(NonZeroU32::MIN);
+        let settings = RegisterSettings {
+            keys,
+            mix: self.spec.mix(number),
+            value_bytes: self.spec.clients.value_bytes,
+            ..RegisterSettings::default()
+        };
+        let rate = self.spec.clients.rate;
+        let rate = self.load.as_ref().map_or(rate, |load| load.active_rate(rate));
+        let (env, client) = self.world.client(number, node);
+        ClientState {
+            env,
+            client,
+            recorder: self.recorder.of_client(number),
+            process: ProcessId(number),
+            lane,
+            settings: Settings {
+                operation_timeout: self.spec.config.op_timeout(),
+                ..Settings::at_rate(rate, self.spec.clients.count)
+            },
+            stop: self.stop.clone(),
+            kept: self.spec.clients.kept_operations_of(number),
+            generator: self.spec.generator(settings, lane),
+        }
+    }
+
+    fn begin(&self, phase: Phase) {
+        Harness::current().log(|| tracing::info!(?phase, "phase started"));
+        self.recorder.phase(phase);
+    }
+
+    fn stopped(&self) -> bool {
+        self.stop.load(Ordering::SeqCst)
+    }
+}
+
+async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observations) -> Vec<T> {
+    let mut found = Vec::new();
+    for task in tasks {
+        match task.await {
+            Ok(what) => found.push(what),
+            Err(lost) => seen.harness_errors.push(lost.to_string()),
+        }
+    }
+    found
+}
+
+/// A client with everything that it needs to work.
+struct ClientState<E, C> {
+    env: E,
+    client: C,
+    recorder: Recorder,
+    process: ProcessId,
+    lane: ClientIndex,
+    settings: Settings,
+    stop: Arc<AtomicBool>,
+    kept: Option<BTreeSet<u32>>,
+    generator: Box<dyn Generator>,
+}
+
+impl<E, C> ClientState<E, C> {
+    /// Returns the client's worker and its generator.
+    fn work(&mut self) -> (Worker<'_, E, C, Recorder>, &mut dyn Generator) {
+        let worker = Worker {
+            env: &self.env,
+            client: &mut self.client,
+            recorder: &self.recorder,
+            process: self.process,
+            lane: self.lane,
+            settings: self.settings,
+            stop: &self.stop,
+            kept: self.kept.as_ref(),
+        };
+        (worker, &mut *self.generator)
+    }
+}

@@ -1,0 +1,45 @@
+//! Connects adaptive fault timing to a run: its bounds, and the observations that it waits for.
+
+use std::time::Duration;
+
+use tribunal_history::NodeId;
+use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver};
+use tribunal_world_process::Harness;
+
+use crate::config::spec::TimingBounds;
+use crate::execution::Progress;
+use crate::execution::recorder::Recorder;
+
+impl TimingBounds {
+    /// Returns the timing of a cluster that has just started.
+    pub fn timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
+        // A restart does the work of the first start, and also recovers data.
+        let recovery = self.recovery.max(store.recorder.since_first_start() * 2);
+        AdaptiveTiming::new(store, recovery, self.failover)
+    }
+}
+
+/// The observations of a run in progress.
+pub(crate) struct RunObserver<'a> {
+    pub recorder: &'a Recorder,
+    pub progress: &'a dyn Progress,
+}
+
+impl StoreObserver for RunObserver<'_> {
+    fn leader(&self) -> Option<NodeId> {
+        self.recorder.counts().leader.map(|(node, _)| node)
+    }
+
+    fn has_acknowledged(&self, since: Duration, except: &[NodeId]) -> bool {
+        self.recorder.has_acknowledged(since, except)
+    }
+
+    fn is_starting(&self) -> bool {
+        self.recorder.has_starting_node()
+    }
+
+    fn notice(&self, text: &str) {
+        Harness::current().log(|| tracing::info!("{text}"));
+        self.progress.notice(text);
+    }
+}

@@ -1,0 +1,184 @@
+//! The file `triggers.json`, and the properties of the report that summarize it.
+
+use std::path::Path;
+
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use tribunal_history::{NodeId, Outcome, Property, Record, Report};
+use tribunal_reports::plural;
+
+use super::points::{CrashPointCounts, is_log};
+use crate::verdict::aspect::Aspect;
+
+/// The name of the file in the run directory.
+pub(crate) const FILE: &str = "triggers.json";
+
+/// Number of untried points that the report names.
+const NAMED_MAX: usize = 5;
+
+/// What the triggers of a run did.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct TriggerRecord {
+    pub triggers: Vec<TriggerCount>,
+    /// The triggered faults, in order.
+    pub firings: Vec<FiringRecord>,
+    /// True if file operations could be seen.
+    pub sees_files: bool,
+    pub points: CrashPointCounts,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TriggerCount {
+    pub trigger: String,
+    /// Number of faults that it started.
+    pub fired: u64,
+    /// Number of events that started no fault, because another fault was in the way.
+    pub skipped: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FiringRecord {
+    pub time_ns: u64,
+    pub node: NodeId,
+    /// A description of the event.
+    pub event: String,
+    /// A trigger that does the same again; `None` for a step of a sequence.
+    pub trigger: Option<String>,
+    /// True if it interrupted the recovery from the fault before it.
+    #[serde(default)]
+    pub in_recovery: bool,
+}
+
+impl Record for TriggerRecord {
+    const FORMAT: &'static str = "tribunal-triggers";
+    const VERSION: u32 = 1;
+}
+
+/// Returns the properties of the triggers of the run in `dir`; none if it had no triggers.
+pub(crate) fn properties(dir: &Path) -> Vec<Property> {
+    let Ok(record) = TriggerRecord::load_within(dir, FILE) else {
+        return Vec::new();
+    };
+    let has_points = record
+        .triggers
+        .iter()
+        .any(|count| count.trigger.ends_with(" at crash-points"));
+    let fired = (!record.triggers.is_empty()).then(|| record.fired());
+    fired
+        .into_iter()
+        .chain(has_points.then(|| record.crash_points()))
+        .collect()
+}
+
+impl TriggerRecord {
+    /// Returns the kinds of file operation, each with whether a fault started at it.
+    pub(crate) fn file_points(&self) -> impl Iterator<Item = (&String, bool)> {
+        let files = self.points.0.iter().filter(|(name, _)| !is_log(name));
+        files.map(|(name, point)| (name, point.tried > 0))
+    }
+
+    /// Returns triggers that repeat the faults up to the first violation in `report`: those of the last scenario, and
+    /// all of them.
+    pub(crate) fn repeating(&self, report: &Report) -> [Vec<&str>; 2] {
+        let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
+        let earlier = self.firings.iter().filter(|firing| firing.time_ns <= found_ns);
+        let earlier = earlier.collect_vec();
+        let last_scenario = earlier.iter().rposition(|firing| !firing.in_recovery).unwrap_or(0);
+        let texts = |first: usize| earlier[first..].iter().filter_map(|firing| firing.trigger.as_deref());
+        [texts(last_scenario).collect(), texts(0).unique().collect()]
+    }
+
+    /// Every trigger was requested, so each must fire.
+    fn fired(&self) -> Property {
+        let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
+        let verdict = if idle.is_empty() { Outcome::Pass } else { Outcome::Fail };
+        let idle = idle.iter().map(|count| match count.skipped {
+            0 => format!("not tried: `{}` never fired", count.trigger),
+            _ => format!(
+                "not tried: `{}` was skipped, because another fault was in the way each time",
+                count.trigger
+            ),
+        });
+        let fired = fired
+            .iter()
+            .map(|count| format!("`{}` fired {}", count.trigger, plural(count.fired, "time")));
+        Aspect::Triggers.property(verdict, idle.chain(fired).join("; "))
+    }
+
+    /// A search must try half of the file operations that it saw. It cannot try all: some occur only at the first
+    /// start, and there is no end to the kinds of log lines.
+    fn crash_points(&self) -> Property {
+        let share = |of_logs: bool| {
+            let class = self.points.0.iter().filter(|(name, _)| is_log(name) == of_logs);
+            let tried = class.clone().filter(|(_, point)| point.tried > 0);
+            format!("{} of {}", tried.count(), class.count())
+        };
+        let mut detail = match self.sees_files {
+            true => format!(
+                "tried {} kinds of file operation and {} kinds of log line",
+                share(false),
+                share(true)
+            ),
+            false => format!(
+                "tried {} kinds of log line; file operations need /dev/fuse and were not seen",
+                share(true)
+            ),
+        };
+        let untried = self.points.0.iter().filter(|(_, point)| point.tried == 0);
+        let untried = untried
+            .sorted_by_key(|(name, point)| (is_log(name), point.seen))
+            .collect_vec();
+        if !untried.is_empty() {
+            let named = untried
+                .iter()
+                .take(NAMED_MAX)
+                .map(|(name, _)| format!("`{name:.60}`"))
+                .join(", ");
+            detail += &format!("; not tried: {named}");
+        }
+        if untried.len() > NAMED_MAX {
+            detail += &format!(" and {} more in {FILE}", untried.len() - NAMED_MAX);
+        }
+        let has_files = self.points.0.keys().any(|name| !is_log(name));
+        let decisive = self.points.0.iter().filter(|(name, _)| is_log(name) != has_files);
+        let tried = decisive.clone().filter(|(_, point)| point.tried > 0).count();
+        if !self.sees_files {
+            Aspect::CrashPoints.untested(true, detail)
+        } else if tried == 0 || tried * 2 < decisive.count() {
+            Aspect::CrashPoints.untested(true, detail + "; raise --time-limit")
+        } else {
+            Aspect::CrashPoints.property(Outcome::Pass, detail)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::points::PointCounts;
+    use super::*;
+    use crate::config::nemesis::trigger::LOG_PREFIX;
+
+    #[test]
+    fn a_crash_search_must_try_half_of_the_file_operations() {
+        let verdict = |tried_files: u64, sees_files| {
+            let point = |tried| PointCounts {
+                seen: 1,
+                tried,
+                tried_in_recovery: 0,
+            };
+            let files = (0..12).map(|index| (format!("after write {index}"), point(u64::from(index < tried_files))));
+            let logs = (0..50).map(|index| (format!("{LOG_PREFIX}{index}"), point(0)));
+            let record = TriggerRecord {
+                sees_files,
+                points: CrashPointCounts(files.chain(logs).collect()),
+                ..TriggerRecord::default()
+            };
+            record.crash_points().verdict
+        };
+        assert_eq!(
+            [2, 5, 6].map(|tried| verdict(tried, true)),
+            [Outcome::Fail, Outcome::Fail, Outcome::Pass]
+        );
+        assert_eq!(verdict(12, false), Outcome::Fail);
+    }
+}

@@ -1,0 +1,207 @@
+//! Reports on histories that exist already.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tribunal_checker::{Judgement, durability, locks, watches};
+use tribunal_history::report::{RunOutcome, RunSummary};
+use tribunal_history::time::is_time;
+use tribunal_history::{Event, Manifest, Outcome, Property, Record as _, Report, Value};
+use tribunal_reports::{plural, shell_word};
+
+use crate::checks::exercised;
+use crate::checks::streamed::HistoryCounts;
+use crate::config::model::ModelResult;
+use crate::output::report::ReportDraft;
+use crate::output::run_dir::RunDir;
+use crate::support::program::program;
+use crate::support::{counted, grouped};
+use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::{consistent, coverage, sensitivity, tested, unseen};
+
+/// The source of a history.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    /// The file with the history.
+    pub history: &'a Path,
+    /// The specification that it is checked by.
+    pub specification: &'a str,
+    /// The state of its objects before it began, if given.
+    pub initial: Option<&'a Value>,
+    /// The manifest of the run that recorded it, if Tribunal did.
+    pub manifest: Option<&'a Manifest>,
+    /// The checker's time limit, a part of which may be spent on injecting errors; none to inject no errors.
+    pub sensitivity: Option<Duration>,
+    /// The current time, for the name of the report's directory.
+    pub stamp: &'a str,
+}
+
+/// Writes the report of `judged` into a new directory `check/<UTC>-<file>`, and returns both. The first verdict is that
+/// of the specification; the others are about other properties of the same history. `events` is the whole history, or,
+/// if that is too long to hold, the events that are not part of operations.
+pub fn write(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    (events, counts): (&[Event], HistoryCounts),
+    judged: impl Into<Vec<Judgement>>,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    write_sampled(runs_dir, source, (events, counts), events, judged, policy)
+}
+
+/// Like [`write()`], but measures the sensitivity of the check on `sample`, which is the history or a prefix of it.
+pub fn write_sampled(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    (events, counts): (&[Event], HistoryCounts),
+    sample: &[Event],
+    judged: impl Into<Vec<Judgement>>,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    let extras = ReportExtras {
+        sample: Some(sample),
+        ..ReportExtras::default()
+    };
+    write_with(runs_dir, source, (events, counts), judged.into(), extras, policy)
+}
+
+/// Like [`write()`], for a history that was checked against the model that `source` names as its specification.
+pub fn write_for_model(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    events: &[Event],
+    result: ModelResult,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    let (history, results) = ((events, HistoryCounts::of(events)), vec![result.judgement.clone()]);
+    let extras = ReportExtras {
+        model: Some(result),
+        ..ReportExtras::default()
+    };
+    write_with(runs_dir, source, history, results, extras, policy)
+}
+
+/// The optional inputs of [`write_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReportExtras<'a> {
+    /// The events that errors are injected into, if they are not those of the report.
+    pub sample: Option<&'a [Event]>,
+    /// The result of the user's model, if the history was checked against one.
+    pub model: Option<ModelResult>,
+    /// The argument of `--mapping`, for the command that repeats the check.
+    pub mapping: Option<&'a str>,
+}
+
+/// Like [`write()`], with optional inputs.
+pub fn write_with(
+    runs_dir: &Path,
+    source: &Source<'_>,
+    (events, counts): (&[Event], HistoryCounts),
+    judged: Vec<Judgement>,
+    extras: ReportExtras<'_>,
+    policy: &ExitPolicy,
+) -> anyhow::Result<(Report, PathBuf)> {
+    let sample = extras.sample.unwrap_or(events);
+    let mut judged = judged.into_iter();
+    let judgement = judged.next().context("nothing was checked")?;
+    let seed = source.manifest.map(|manifest| manifest.seed);
+    let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
+    let partitions = judgement.partitions;
+    let mut findings = Vec::new();
+    let model = judgement.model();
+    let is_requested = !tribunal_checker::specifications()
+        .iter()
+        .any(|known| known.name == source.specification && Some(known.consistency) == model.basic());
+    let seen = source
+        .sensitivity
+        .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
+    let ok = counts.functions.iter().map(|count| count.ok).sum();
+    let unseen = unseen(Some(&judgement));
+    let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
+    exercised::add_durability(source.specification, events, &mut properties, &mut findings);
+    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
+    // has no watch or lock that worked.
+    let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
+    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter"].contains(&source.specification);
+    let is_required =
+        source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
+    let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
+    properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
+    // Warn about few successful operations only if there were none.
+    properties.extend(
+        Some(tested(ok, 1))
+            .filter(|tested| tested.verdict != Outcome::Pass)
+            .or(not_exercised),
+    );
+    properties.extend(seen);
+    let failed_otherwise = source.manifest.and_then(|_| failure_of_run(source.history));
+    let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
+    let caveat = match failed_otherwise {
+        Some(_) => "; the run itself failed, but not in a way that this check covers",
+        None => "",
+    };
+    properties.extend(failed_otherwise);
+    let operations = counts.operations();
+    let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());
+    let mut command = format!("{} check --spec {}", program(), source.specification);
+    if let Some(value) = source.initial {
+        command += &format!(" --initial {}", shell_word(&value.to_string()));
+    }
+    if is_requested {
+        command += &format!(" --consistency {model}");
+    }
+    if let Some(result) = extras.model {
+        command = format!("{} check --model {}", program(), shell_word(source.specification));
+        properties.extend(result.sensitivity);
+    }
+    if let Some(mapping) = extras.mapping {
+        command += &format!(" --mapping {}", shell_word(mapping));
+    }
+    let run = RunSummary {
+        name: source.history.display().to_string(),
+        seed,
+        workload: source.specification.to_owned(),
+        system: source.manifest.map_or_else(
+            || "a recorded history".to_owned(),
+            |manifest| manifest.system_version.clone(),
+        ),
+        nodes: counts.nodes,
+        clients: counts.clients,
+        // The run did catch its planted bug, so this pass must not be shown as "not caught".
+        defect: config("defect").filter(|_| caveat.is_empty()),
+        started: source.manifest.map(|manifest| manifest.started.clone()),
+        duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
+        disk: None,
+    };
+    // The run that recorded the history has put the same finding first.
+    crate::verdict::headline::cause_first(&mut findings);
+    let mut draft = ReportDraft::new(run, events, counts.end_ns);
+    (draft.properties, draft.findings, draft.operations) = (properties, findings, counts.functions);
+    draft.commands = vec![format!(
+        "{command} {}",
+        shell_word(&source.history.display().to_string())
+    )];
+    let headline = draft.headline(|| {
+        let (operations, keys) = (plural(operations, "operation"), counted(partitions, "key"));
+        format!("{operations} {} on {keys}{unseen}{caveat}", model.adjective())
+    });
+    let mut report = draft.finish(policy, headline);
+    super::write_report(&mut report, &dir, events, &[])
+        .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
+    Ok((report, dir.path().to_owned()))
+}
+
+/// Returns a note if the run that recorded `history` failed. A run also checks its nodes, which the history does not
+/// cover, so a pass of the history alone must not suggest that the run was fine.
+fn failure_of_run(history: &Path) -> Option<Property> {
+    let verdict = Report::load_within(history.parent()?, "report.json").ok()?.verdict;
+    let detail = format!(
+        "the run failed with \"{}\"; use `{} rerun` to repeat all of its checks",
+        verdict.headline,
+        program()
+    );
+    let property = coverage("checks-of-the-run", "Other checks of the run", Outcome::Vacuous, detail);
+    (verdict.outcome == RunOutcome::Violation).then_some(property)
+}

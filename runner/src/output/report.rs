@@ -1,0 +1,145 @@
+//! Assembles reports. Runs, `tribunal check` and commands without a history all end here.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
+use tribunal_history::{Event, FaultKind, Finding, Property, Report, Sequence};
+
+use crate::output::run_dir::RunDir;
+use crate::output::{RunError, write_report};
+use crate::support::{STAMP, nanos};
+use crate::verdict::outcome::{ExitPolicy, outcome};
+
+mod annotations;
+
+pub use annotations::annotate;
+
+/// A report that has no verdict yet.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReportDraft {
+    /// What was run.
+    pub run: RunSummary,
+    /// The properties that were checked.
+    pub properties: Vec<Property>,
+    /// The violations that were found.
+    pub findings: Vec<Finding>,
+    /// The counts of operations by function.
+    pub operations: Vec<FunctionCounts>,
+    /// The faults that were injected.
+    pub faults: Vec<FaultSummary>,
+    /// The leaders over time.
+    pub leaders: Vec<LeaderSpan>,
+    /// Requested kinds of faults that had no turn.
+    pub not_tried: Vec<FaultKind>,
+    /// The commands that repeat the run.
+    pub commands: Vec<String>,
+    /// True if the run was interrupted.
+    pub interrupted: bool,
+}
+
+#[doc(hidden)]
+pub use ReportDraft as Draft;
+
+impl ReportDraft {
+    /// Starts a report, with the faults and leaders in `events` until `end_ns`.
+    pub fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
+        Self {
+            run,
+            properties: Vec::new(),
+            findings: Vec::new(),
+            operations: Vec::new(),
+            faults: tribunal_reports::fault_summaries(events, end_ns),
+            leaders: tribunal_reports::leader_spans(events, end_ns),
+            not_tried: Vec::new(),
+            commands: Vec::new(),
+            interrupted: false,
+        }
+    }
+
+    /// Returns the worst outcome of the properties.
+    pub fn outcome(&self) -> RunOutcome {
+        outcome(&self.properties, self.interrupted)
+    }
+
+    /// Returns the usual headline: what failed, or `passed` if nothing did.
+    pub fn headline(&self, passed: impl FnOnce() -> String) -> String {
+        crate::verdict::headline::headline(self.outcome(), &self.properties, &self.findings, passed)
+    }
+
+    /// Adds the verdict.
+    pub fn finish(self, policy: &ExitPolicy, headline: String) -> Report {
+        Report {
+            verdict: policy.verdict(self.outcome(), headline),
+            run: self.run,
+            properties: self.properties,
+            findings: self.findings,
+            operations: self.operations,
+            faults: self.faults,
+            leaders: self.leaders,
+            not_tried: self.not_tried,
+            commands: self.commands,
+            files: Vec::new(),
+        }
+    }
+}
+
+/// The result of a task that records no history, such as an exploration.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ReportWithoutHistory {
+    /// Name of its directory below the directory for runs.
+    pub(crate) name: &'static str,
+    pub(crate) workload: String,
+    pub(crate) system: String,
+    /// Number of nodes of the largest cluster.
+    pub(crate) nodes: usize,
+    pub(crate) defect: Option<String>,
+    pub(crate) started: Timestamp,
+    pub(crate) took: Duration,
+    pub(crate) headline: String,
+    pub(crate) properties: Vec<Property>,
+    pub(crate) findings: Vec<Finding>,
+    /// The steps that led to each finding, as far as they are known.
+    pub(crate) traces: Vec<Option<Sequence>>,
+    pub(crate) interrupted: bool,
+}
+
+impl ReportWithoutHistory {
+    /// Returns the worst outcome of the properties.
+    pub fn outcome(&self) -> RunOutcome {
+        outcome(&self.properties, self.interrupted)
+    }
+
+    /// Writes the report into a new run directory below `runs_dir`, and returns both. `command` repeats the task.
+    ///
+    /// # Errors
+    /// Returns an error if the directory cannot be written.
+    pub fn write(self, runs_dir: &Path, command: String, policy: &ExitPolicy) -> Result<(Report, PathBuf), RunError> {
+        let dir = RunDir::create(runs_dir, self.name, &self.started.strftime(STAMP).to_string(), 0)?;
+        let run = RunSummary {
+            name: dir.name().to_owned(),
+            seed: None,
+            workload: self.workload,
+            system: self.system,
+            nodes: self.nodes,
+            clients: 0,
+            defect: self.defect,
+            started: Some(self.started.to_string()),
+            duration_ns: nanos(self.took),
+            disk: None,
+        };
+        let draft = ReportDraft {
+            properties: self.properties,
+            findings: self.findings,
+            commands: vec![command],
+            interrupted: self.interrupted,
+            ..ReportDraft::new(run, &[], 0)
+        };
+        let mut report = draft.finish(policy, self.headline);
+        write_report(&mut report, &dir, &[], &self.traces)?;
+        Ok((report, dir.path().to_owned()))
+    }
+}

@@ -1,0 +1,152 @@
+//! Reports how many injected errors would be detected in a valid history. It does not change the outcome.
+
+use std::time::Duration;
+
+use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
+use tribunal_checker::{ConsistencyModel, Judgement, Options};
+use tribunal_history::text::listed;
+use tribunal_history::{Event, Outcome, Property};
+
+use crate::support::{counted, grouped};
+use crate::verdict::coverage;
+
+/// Number of errors of each kind that are injected: enough to tell often from seldom.
+const EACH: usize = 20;
+
+/// Time limit. The errors that were tried by then are reported.
+const TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Most operations that are checked again, for all errors of one kind together. Each error is checked on its whole key.
+const OPERATIONS_MAX: usize = 200_000;
+
+/// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
+pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
+    measured(judgement, check_time, |each, options| {
+        sensitivity(&judgement.specification, events, each, options).ok()?
+    })
+}
+
+/// Like [`property`], with a function that injects a number of errors of each kind.
+pub(crate) fn measured(
+    judgement: &Judgement,
+    check_time: Option<Duration>,
+    inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
+) -> Option<Property> {
+    // The cost for transactions is fixed, since their errors are checked in short windows.
+    let each = match judgement.consistency.is_of_transactions() {
+        true => EACH,
+        false if judgement.operations > OPERATIONS_MAX => 0,
+        false => EACH.min(OPERATIONS_MAX / judgement.operations.div_ceil(judgement.partitions.max(1)).max(1)),
+    };
+    // Errors are injected into a linearization, and none is known for a counter that was checked by its bounds.
+    if judgement.outcome != Outcome::Pass || each == 0 || judgement.model() == ConsistencyModel::CounterBounds {
+        return None;
+    }
+    let options = Options {
+        time: Some(check_time.map_or(TIME_MAX, |time| TIME_MAX.min(time / 4))),
+        ..Options::default()
+    };
+    Some(of(&inject(each, &options)?))
+}
+
+/// If fewer than one in this many errors of a kind are detected, the history is unlikely to reveal one.
+const NOTICED_MIN: usize = 10;
+
+fn of(found: &Sensitivity) -> Property {
+    let tried = || found.caught.iter().filter(|caught| caught.tried > 0);
+    let unseen: Vec<&str> = tried()
+        .filter(|caught| (caught.caught + caught.undecided) * NOTICED_MIN < caught.tried)
+        .map(|caught| caught.mutation.title())
+        .collect();
+    let verdict = match unseen.is_empty() && tried().next().is_some() {
+        true => Outcome::Pass,
+        false => Outcome::Vacuous,
+    };
+    let what = match unseen.len() {
+        0 => String::new(),
+        all if all == tried().count() => "this history is unlikely to reveal a violation; ".to_owned(),
+        _ => format!("this history is unlikely to reveal {}; ", unseen.join(" or ")),
+    };
+    coverage(
+        "sensitivity",
+        "Sensitivity of the check",
+        verdict,
+        what + &detail(found),
+    )
+}
+
+fn detail(found: &Sensitivity) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    for caught in found.caught.iter().filter(|caught| caught.tried > 0) {
+        let undecided = match caught.undecided {
+            0 => String::new(),
+            undecided => format!(" ({undecided} undecided)"),
+        };
+        parts.push(format!(
+            "{} of {} {}{undecided}",
+            caught.caught,
+            caught.tried,
+            caught.mutation.title()
+        ));
+    }
+    let mut parts = vec![match parts.as_slice() {
+        [] => "no error could be injected into a copy of the history".to_owned(),
+        caught => format!(
+            "of the errors injected into a copy of the history, the checker detected {}",
+            listed(caught)
+        ),
+    }];
+    match found.unread_after_heal.as_deref() {
+        None => {}
+        Some([]) => parts.push("every key was read after the faults ended".to_owned()),
+        Some(unread) => {
+            let named: Vec<&str> = unread.iter().take(5).map(String::as_str).collect();
+            let more = match unread.len() - named.len() {
+                0 => String::new(),
+                more => format!(" and {} more", grouped(more as u64)),
+            };
+            parts.push(format!(
+                "{} never read after the faults ended: {}{more}",
+                counted(unread.len(), "key"),
+                named.join(", ")
+            ));
+        }
+    }
+    parts.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_checker::sensitivity::{Caught, Mutation};
+
+    use super::*;
+
+    #[test]
+    fn a_history_that_shows_nothing_is_not_praised() {
+        let property = |stale, lost| {
+            let caught = |mutation, caught| Caught {
+                mutation,
+                tried: 20,
+                caught,
+                undecided: 0,
+            };
+            of(&Sensitivity {
+                caught: vec![
+                    caught(Mutation::StaleRead, stale),
+                    caught(Mutation::LostAcknowledgement, lost),
+                ],
+                keys: 1,
+                unread_after_heal: None,
+            })
+        };
+        assert_eq!(property(20, 12).verdict, Outcome::Pass);
+        for (stale, lost, expected) in [
+            (20, 0, "this history is unlikely to reveal lost writes; "),
+            (0, 0, "this history is unlikely to reveal a violation; "),
+        ] {
+            let Property { verdict, detail, .. } = property(stale, lost);
+            assert_eq!(verdict, Outcome::Vacuous, "{detail}");
+            assert!(detail.starts_with(expected), "{detail}");
+        }
+    }
+}
