@@ -107,7 +107,7 @@ const REAL_WORLD: &[&str] = &[
     "worlds/maelstrom/src/",
     "src/cli/",
     "runner/src/commands/bench.rs",
-    "runner/src/commands/campaigns/execute.rs",
+    "runner/src/batch/executor.rs",
     "runner/src/commands/crash/",
     "runner/src/commands/doctor/",
     "runner/src/commands/explore/",
@@ -339,7 +339,7 @@ fn tests_the_backend(line: &str) -> bool {
 
 /// Returns true if a line of code uses an item that is kept only for earlier releases. A re-export is not a use.
 fn uses_compat(line: &str) -> bool {
-    let paths = "compat:: crate::plan super::plan runner::plan crate::judge super::judge runner::judge SystemUnderTest \
+    let paths = "compat:: crate::plan runner::plan crate::judge super::judge runner::judge SystemUnderTest \
                  .to_plan( record::load_plan record::apply( record::of( simulated::look simulated::run( simulated::hear";
     let is_runners = ["use crate::", "use super::", "use tribunal_runner::"]
         .iter()
@@ -359,7 +359,9 @@ fn only_the_backends_know_which_one_a_run_has() {
         "src/cli/list.rs",
     ];
     // A system file is parsed before any run exists.
+    // A group of flags names the world that its command implies.
     let exempt = [
+        "runner/src/config/settings/groups.rs",
         "runner/src/backend/",
         "runner/src/compat/",
         "runner/src/config/extensions/mod.rs",
@@ -388,7 +390,7 @@ fn nothing_uses_what_is_kept_for_earlier_releases() {
 }
 
 /// The directories of `runner/src`, from the bottom up. Each may use only those before it.
-const RUNNER_LAYERS: [&str; 8] = [
+const RUNNER_LAYERS: [&str; 9] = [
     "support",
     "verdict",
     "config",
@@ -396,6 +398,7 @@ const RUNNER_LAYERS: [&str; 8] = [
     "output",
     "execution",
     "backend",
+    "batch",
     "commands",
 ];
 
@@ -435,6 +438,81 @@ fn runner_layers_use_only_lower_ones() {
     let breaks = |line| breaks_the_layers("runner/src/checks/load.rs", line);
     assert!(breaks("use crate::backend::Test;") && breaks("use crate::Test;") && breaks("use super::super::Test;"));
     assert!(!breaks("use crate::config::Check;") && !breaks("use super::agreement;"));
+}
+
+/// Returns true if a line creates a pass, and does not just compare something with one.
+fn creates_a_pass(line: &str) -> bool {
+    let builds_a_row = [
+        "verdict::safety",
+        "verdict::coverage",
+        "verdict::property",
+        " safety(",
+        " coverage(",
+    ];
+    let is_created = |(before, after): (&str, &str)| {
+        let before = before.trim_end_matches("Run");
+        let is_compared = before.ends_with("== ") || before.ends_with("!= ") || before.contains("matches!(");
+        !is_compared && !after.contains("=>") && !after.starts_with(" |")
+    };
+    line.split_once("Outcome::Pass").is_some_and(is_created)
+        || builds_a_row
+            .iter()
+            .any(|call| format!(" {line}").contains(call) && !line.contains("fn "))
+}
+
+#[test]
+fn only_the_verdict_layer_creates_a_pass() {
+    // The streaming check is an engine of the checker. Its result goes through the verdict layer like theirs.
+    let exempt = [
+        "runner/src/verdict/",
+        "runner/src/compat/",
+        "runner/src/checks/streamed.rs",
+    ];
+    for (path, lines) in runner_code() {
+        if !exempt.iter().any(|part| path.starts_with(part)) {
+            let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
+            assert_eq!(
+                product.find(|line| creates_a_pass(line)),
+                None,
+                "{path}: use an `Assessment`, or `outcome`"
+            );
+        }
+    }
+    assert!(creates_a_pass("None => (Outcome::Pass, same),") && creates_a_pass("let outcome = RunOutcome::Pass;"));
+    assert!(!creates_a_pass("RunOutcome::Pass => 0,") && !creates_a_pass("if verdict == Outcome::Pass {"));
+}
+
+#[test]
+fn every_built_in_property_is_tested_from_both_sides() {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a source file");
+    let runner = sources().into_iter().filter(|path| path.starts_with("runner/src"));
+    let code: String = runner.map(|path| read(&path).replace([' ', '\n'], "")).collect();
+
+    let list = read(Path::new("runner/src/verdict/built_in.rs"));
+    let rows = list
+        .lines()
+        .skip_while(|line| *line != "built_in! {")
+        .take_while(|line| *line != "}");
+    let names: Vec<&str> = rows.filter_map(|row| Some(row.trim().split_once(": ")?.0)).collect();
+    assert!(names.len() > 30, "{names:?}");
+    for name in names {
+        let call = format!("BuiltIn::{name}.assert_both_sides(");
+        assert!(code.contains(&call), "no test calls {call}...)");
+    }
+}
+
+#[test]
+fn only_resolve_changes_a_run_spec() {
+    // A test shares its `RunSpec` through an `Arc`, so a change needs a copy or one of these calls.
+    let changes = ["mut RunSpec", "mut spec", "Arc::make_mut", "Arc::get_mut"];
+    for (path, lines) in runner_code() {
+        let is_change = |line: &&String| changes.iter().any(|word| line.replace("specif", "").contains(word));
+        let found = lines.iter().find(is_change);
+        assert!(
+            found.is_none() || path.starts_with("runner/src/config/resolve/"),
+            "{path}: {found:?}"
+        );
+    }
 }
 
 /// If the tests of a crate are one binary, a file that is not a module of it would never run.

@@ -18,9 +18,8 @@ mod s3;
 mod sql;
 mod url;
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
@@ -189,6 +188,12 @@ pub trait Service: Send + Sync {
 
     /// Removes everything that [`Service::set_up`] and the connections may have created.
     fn tear_down(&self) -> BoxFuture<'_, Result<(), ClientError>>;
+
+    /// Returns how many transactions began while the server had another one open, or `None` if the workload does not
+    /// test isolation.
+    fn overlapping_transactions(&self) -> Option<u64> {
+        None
+    }
 
     /// Connects a client of the workload to the endpoint with this index. Without a client number, the connection is
     /// for the requests `ready`, `leader` and `holds`.

@@ -107,6 +107,11 @@ impl BuiltInClient {
         within(CHECK_TIMEOUT, self.service()?.connect(endpoint, client)).await
     }
 
+    /// Calls [`Service::overlapping_transactions`].
+    pub fn overlapping_transactions(&self) -> Option<u64> {
+        self.service.get()?.overlapping_transactions()
+    }
+
     /// Records the statements of a client's current operation.
     pub fn record(&self, client: u32, statements: Vec<String>) {
         if let Some(sink) = self.statements.as_ref().filter(|_| !statements.is_empty()) {

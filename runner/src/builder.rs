@@ -13,6 +13,7 @@ use tribunal_world_process::helper;
 
 use crate::backend::Test;
 use crate::config::resolve::Selection;
+use crate::config::settings::draw_seed;
 use crate::config::{Check, ClientFactory, Fault, Registry, RunConfig};
 use crate::support::threads::on_own_thread;
 
@@ -123,20 +124,21 @@ impl TestBuilder {
         let seed = seed.with_context(|| format!("{SEED_VARIABLE} must be a number"))?;
         let seed = seed.map(|seed| OsString::from(format!("--seed={seed}")));
         let settings = RunConfig::parse_overriding(seed.into_iter().chain(self.flags.iter().cloned()))?;
-        let mut test = Test::new(&settings, &self.registry, &self.selection)?;
-        for setting in settings.ignored_by(&test) {
-            eprintln!("warning: {}", tribunal_reports::printed(&setting.to_string()));
-        }
+        let seed = settings.seed.map_or_else(draw_seed, Ok)?;
 
         // Cargo names the thread of a test after it.
         let thread = std::thread::current();
         let name = thread.name().filter(|name| *name != "main").map(shell_word);
-        let command = format!(
-            "{SEED_VARIABLE}={} cargo test {}",
-            test.seed(),
-            name.unwrap_or_default()
-        );
-        test.spec.record.command = Some(command.trim_end().to_owned());
+        let command = format!("{SEED_VARIABLE}={seed} cargo test {}", name.unwrap_or_default());
+        let selection = Selection {
+            command: Some(command.trim_end().to_owned()),
+            ..self.selection.clone()
+        };
+
+        let test = Test::new(&settings.with_seed(seed), &self.registry, &selection)?;
+        for setting in settings.ignored_by(&test) {
+            eprintln!("warning: {}", tribunal_reports::printed(&setting.to_string()));
+        }
         Ok(test)
     }
 
@@ -161,7 +163,7 @@ impl Test {
     /// # Errors
     /// Returns an error if the run directory cannot be written. Every other failure is in the report.
     pub fn run(&self) -> anyhow::Result<TestResult> {
-        let (report, dir) = on_own_thread(|| self.run_quietly())??;
+        let (report, dir) = on_own_thread(|| self.run_until(&Default::default()))??;
         Ok(TestResult { report, dir })
     }
 }

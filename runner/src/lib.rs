@@ -5,6 +5,8 @@
 )]
 
 mod backend;
+#[doc(hidden)]
+pub mod batch;
 mod builder;
 mod checks;
 mod commands;
@@ -40,7 +42,7 @@ pub use self::{
     backend::process::{bisect_divergence as narrow, reproduce},
     backend::run,
     checks::{agreement, evidence, replica_dumps as holdings, streamed},
-    commands::{bench, control, doctor, isolation, quorum, reseed},
+    commands::{bench, control, demo, doctor, isolation, quorum, reseed},
     config::resolve::ignored,
     config::settings::{self, Settings},
     execution::recorder,

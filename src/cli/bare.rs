@@ -6,6 +6,7 @@ use clap::Args;
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::program::program;
 use tribunal_runner::report::ReportWithoutHistory;
+use tribunal_runner::settings::CoverageFlags;
 
 use super::results;
 
@@ -15,6 +16,8 @@ pub struct ReportArgs {
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub runs_dir: PathBuf,
+    #[command(flatten)]
+    coverage: CoverageFlags,
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     pub expect_fail: bool,
@@ -30,7 +33,8 @@ impl ReportArgs {
     }
 
     /// Writes the report, prints it or its closing lines, and returns the exit code. `arguments` repeat the command.
-    pub fn finish(&self, report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
+    pub fn finish(&self, mut report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
+        report.allow_untested(&self.coverage);
         let command = format!("{} {arguments}", program());
         let (report, dir) = report.write(&self.runs_dir, command, &ExitPolicy::new(self.expect_fail))?;
         results::update_index(&self.runs_dir);

@@ -3,27 +3,16 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use super::exit::{Exit, usage};
-use super::results;
-use super::run::announced;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::shell_word;
+use tribunal_runner::demo::{self, DEFAULT_DEFECT};
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::program::program;
 use tribunal_runner::{Registry, RunConfig};
 
-const DEFAULT_DEFECT: &str = "ack-before-quorum";
-
-/// The timing for a machine on which the nodes are too slow to keep a leader, or clients to write during a partition.
-const SLOW_TIMING: [&str; 6] = [
-    "--time-limit=90s",
-    "--fail-fast",
-    "--election-timeout=2s",
-    "--nemesis-interval=12s",
-    "--op-timeout=2s",
-    "--rate=60",
-];
+use super::exit::{Exit, usage};
+use super::results;
+use super::run::announced;
 
 /// Flags of `tribunal demo`.
 #[derive(Clone, Debug, Args)]
@@ -41,20 +30,13 @@ pub struct DemoArgs {
 
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
 pub fn run(args: DemoArgs) -> Exit {
-    // The seed is fixed, so every user gets the same faults. A client of a partitioned leader hangs at its first read.
-    // With many clients and three such partitions, some write before that, which shows a lost write.
-    let mut words = vec!["--name=demo", "--seed=1", "--concurrency=12n"];
-    words.extend((args.defect == DEFAULT_DEFECT).then_some("--nemesis=isolate"));
-    let test = |timing: &[&str]| {
-        let mut run = RunConfig::from_words(&[&words, timing].concat());
-        run.plant(&args.defect, args.runs_dir.clone());
-        run.test(&Registry::default()).map_err(usage)
-    };
+    let [usual, slow] = demo::runs(&args.defect, &args.runs_dir);
+    let test = |config: &RunConfig| config.test(&Registry::default()).map_err(usage);
     let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
         "runs" => String::new(),
         other => format!(" --runs-dir {}", shell_word(other)),
     };
-    let first = test(&["--time-limit=15s"])?;
+    let first = test(&usual)?;
     status!(
         "Testing the bundled store with the planted bug `{}`. This run is meant to fail.",
         args.defect
@@ -63,7 +45,7 @@ pub fn run(args: DemoArgs) -> Exit {
     if args.defect == DEFAULT_DEFECT && report.findings.is_empty() && report.verdict.outcome != RunOutcome::Interrupted
     {
         status!("No client saw the bug, which happens on a busy machine. Trying again with longer timeouts.");
-        (report, dir) = announced(test(&SLOW_TIMING)?, &ExitPolicy::new(true), None)?;
+        (report, dir) = announced(test(&slow)?, &ExitPolicy::new(true), None)?;
     }
     match (report.verdict.exit_code, args.open) {
         (0, false) => status!(

@@ -10,13 +10,12 @@ use tribunal_history::import::{Guess, Stream};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::time::moment;
 use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
-use tribunal_reports::{grouped, plural};
-
-use super::{output, terminal};
-use tribunal_reports::shell_word;
-use tribunal_runner::outcome::ExitPolicy;
+use tribunal_reports::{grouped, plural, shell_word};
+use tribunal_runner::outcome::{ExitPolicy, of_counts};
 use tribunal_runner::program::program;
 use tribunal_runner::verdict::counted;
+
+use super::{output, terminal};
 
 /// Options for following a history.
 #[derive(Clone, Copy, Debug)]
@@ -76,15 +75,7 @@ impl Follow<'_> {
             self.print_status(&violation);
         }
         let followed = follow.followed();
-        let outcome = if violations > 0 {
-            RunOutcome::Violation
-        } else if followed.given_up > 0 {
-            RunOutcome::Inconclusive
-        } else if done == 0 {
-            RunOutcome::InsufficientCoverage
-        } else {
-            RunOutcome::Pass
-        };
+        let outcome = of_counts(done, violations, followed.given_up);
         self.conclude(path, specification, outcome, violations, &followed);
         Ok(self.policy.code(outcome))
     }

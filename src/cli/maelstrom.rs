@@ -2,12 +2,13 @@
 
 use clap::{Args, Subcommand};
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::batch::{StopRule, in_turn};
+use tribunal_runner::outcome::{ExitPolicy, exit_code};
 use tribunal_runner::settings::maelstrom::{MaelstromSettings, workload};
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{example, journal};
 
-use super::exit::{Exit, usage};
+use super::exit::{Exit, Fatal, usage};
 use super::run::with_progress;
 use super::{output, results};
 
@@ -57,7 +58,7 @@ pub fn run(args: &MaelstromArgs) -> Exit {
             return Ok(0);
         }
     };
-    for round in 1..=args.test_count {
+    let totals = in_turn(1..=args.test_count, StopRule::UnlessPassed, |&round, _| {
         let test = args.settings.test(|line| say!("{line}")).map_err(usage)?;
         if args.test_count > 1 {
             status!("test {round} of {}", args.test_count);
@@ -71,9 +72,7 @@ pub fn run(args: &MaelstromArgs) -> Exit {
             results::open(&dir.join("report.html"));
         }
         results::print(&report, &dir, args.json);
-        if report.verdict.outcome != RunOutcome::Pass {
-            return Ok(report.verdict.exit_code);
-        }
-    }
-    Ok(0)
+        Ok::<_, Fatal>(report.verdict.outcome)
+    })?;
+    Ok(exit_code(totals.outcome()))
 }

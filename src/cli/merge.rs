@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tribunal_runner::campaigns::Shards;
+use tribunal_runner::campaigns::{Reuse, Shards};
 
 use super::campaign::FinishArgs;
 use super::exit::{Exit, usage};
@@ -22,7 +22,12 @@ pub struct MergeArgs {
 pub fn run(args: MergeArgs) -> Exit {
     let shards = Shards::find(&args.directories).map_err(usage)?;
     let baseline = args.finish.baseline()?;
-    let mut results = args.finish.open(shards.plan())?;
+
+    // The results of an earlier merge would hide new ones with the same seeds, unless they are an input themselves.
+    let out = args.finish.out().and_then(|out| out.canonicalize().ok());
+    let is_input = out.is_some() && args.directories.iter().any(|dir| dir.canonicalize().ok() == out);
+    let reuse = if is_input { Reuse::Everything } else { Reuse::Nothing };
+    let (mut results, _) = args.finish.open(shards.plan(), None, reuse, None)?;
     results.merge(shards)?;
     args.finish.finish(&results, baseline.as_ref(), false)
 }

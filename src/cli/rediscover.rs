@@ -8,8 +8,9 @@ use clap::{Args, ValueEnum};
 use humantime::format_duration;
 use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::outcome::exit_code;
+use tribunal_runner::outcome::{exit_code, of_counts};
 use tribunal_runner::rediscover::{Case, Search};
+use tribunal_runner::settings::CoverageFlags;
 
 use super::exit::{Exit, usage};
 use super::run::Terminal;
@@ -48,6 +49,8 @@ pub struct RediscoverArgs {
     /// Seed for the faults and requests
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    #[command(flatten)]
+    coverage: CoverageFlags,
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
@@ -108,14 +111,15 @@ pub fn run(args: &RediscoverArgs) -> Exit {
             let note = if case.is_on_request { " (on request)" } else { "" };
             answer!("{:<16}{}{note}", case.name, case.effect);
         }
-        return Ok(exit_code(RunOutcome::Pass));
+        return Ok(0);
     }
     let mut search = Search::default();
     (search.budget, search.silence) = (args.budget, args.silence);
     (search.seed, search.runs_dir) = (args.seed, args.runs_dir.clone());
+    search.coverage = args.coverage.clone();
     answer!("| issue | effect | found in | not found in | flags |");
     answer!("|---|---|---|---|---|");
-    let mut outcome = RunOutcome::Pass;
+    let mut surprises = 0;
     for case in &cases {
         let Some(result) = search.check(case, &all, &mut Terminal)? else {
             return Ok(exit_code(RunOutcome::Interrupted));
@@ -138,9 +142,10 @@ pub fn run(args: &RediscoverArgs) -> Exit {
             case.flags()
         );
         if case.affected.is_some() && result.found_after.is_none() || result.later_bugs.is_err() {
-            outcome = RunOutcome::Violation;
+            surprises += 1;
         }
     }
+    let outcome = of_counts(cases.len() as u64, surprises, 0);
     let result = match outcome {
         RunOutcome::Pass if cases.iter().any(|case| case.affected.is_none() || case.fixed.is_none()) => {
             "every release that was tested behaved as expected"

@@ -125,6 +125,16 @@ fn a_long_first_start_does_not_hide_a_missing_sync() {
 }
 
 #[test]
+fn loss_that_does_not_repeat_is_a_finding() {
+    let Some(directory) = stores() else { return };
+    assert_found(
+        &directory,
+        "stores.toml:store=forgets-once",
+        "failed in 1 of 5 recoveries",
+    );
+}
+
+#[test]
 fn a_test_that_is_too_short_names_a_longer_time() {
     let Some(directory) = stores() else { return };
     let (code, output) = tribunal(&directory, "crash-test --system stores.toml --time-limit 1ms");

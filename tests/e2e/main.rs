@@ -43,4 +43,5 @@ mod support;
 mod trees;
 mod triggers;
 mod verdicts;
+mod witnesses;
 mod workloads;

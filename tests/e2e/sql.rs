@@ -102,6 +102,10 @@ fn keeps_its_promises_and_leaves_nothing(server: &Server, promises: [&str; 4]) {
     assert!(checked.eq(&promises), "{table}");
     assert!(directory.join("runs/isolation/latest/isolation.html").exists());
 
+    let alone =
+        format!("run --url {url} --isolation read-committed --consistency serializable --concurrency 1 {SHORT}");
+    assert!(tribunal(directory, &alone, 3).contains("no two transactions were open at the same time"));
+
     // Ten clients on two keys pause inside their transactions, which causes anomalies many times a second. The run
     // continues until it has one.
     let weak = "--isolation read-committed --consistency serializable --keys 2 --rate 300 --time-limit 5m --fail-fast";

@@ -6,6 +6,7 @@
 mod dialect;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;
+mod overlap;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 mod service;

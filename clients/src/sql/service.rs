@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::dialect::{Dialect, Feature, Product, Promise};
+use super::overlap::OverlapCounter;
 use super::session::{Plan, Session};
 use super::statements::{Change, Row, create_index, create_table};
 use super::topology::{PRIMARY, Role, Server, TopologyError, WriteRule, write_rules};
@@ -411,6 +412,7 @@ impl SqlService {
             tables: tables.to_vec(),
             features,
             reads_replicas,
+            overlaps: OverlapCounter::default(),
         };
         self.prepared.get_or_init(|| Prepared {
             plan: Arc::new(plan),
@@ -448,6 +450,7 @@ impl SqlService {
             tables: self.tables[..self.tables.len() - 1].to_vec(),
             features: Vec::new(),
             reads_replicas: false,
+            overlaps: OverlapCounter::default(),
         };
         let plan = prepared.map_or_else(|| Arc::new(unprobed()), |prepared| Arc::clone(&prepared.plan));
         let seed = (self.options.seed, client.unwrap_or(0));
@@ -457,6 +460,12 @@ impl SqlService {
 }
 
 impl Service for SqlService {
+    fn overlapping_transactions(&self) -> Option<u64> {
+        let plan = &self.prepared.get()?.plan;
+        let tests_isolation = ["append", "rw-register", "bank"].contains(&plan.workload.as_str());
+        tests_isolation.then(|| plan.overlaps.count())
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<String, ClientError>> {
         Box::pin(async {
             self.inspect_replication().await?;

@@ -12,6 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_maelstrom::{Body, ErrorCode, Value, json};
 
 use super::dialect::{Dialect, Feature, Promise};
+use super::overlap::OverlapCounter;
 use super::statements::{Change, Row, is_plain};
 use super::topology::WriteRule;
 use super::wire::{Rows, SqlError, Wire};
@@ -36,6 +37,7 @@ pub(super) struct Plan {
     pub features: Vec<Feature>,
     /// True if a client of a replica runs its read-only transactions there.
     pub reads_replicas: bool,
+    pub overlaps: OverlapCounter,
 }
 
 /// The connections of one client.
@@ -82,6 +84,11 @@ fn integer(value: Option<&Value>) -> Result<i64, Abort> {
 fn key(value: Option<&Value>) -> Result<String, Abort> {
     let key = value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     key.filter(|key| is_plain(key)).ok_or_else(invalid_request)
+}
+
+fn is_read_only(kind: &str, request: &Body) -> bool {
+    let steps = request.get("txn").and_then(Value::as_array);
+    kind == "read" || steps.is_some_and(|steps| steps.iter().all(|step| step[0] == "r"))
 }
 
 /// Returns a stored number. Anything else stays text, which the checker reports as a value that was never written.
@@ -134,9 +141,7 @@ impl Session {
     }
 
     async fn transaction(&mut self, kind: &str, request: &Body) -> Body {
-        let steps = request.get("txn").and_then(Value::as_array);
-        let is_read_only = kind == "read" || steps.is_some_and(|steps| steps.iter().all(|step| step[0] == "r"));
-        self.is_on_replica = is_read_only && self.replica.is_some() && self.plan.reads_replicas;
+        self.is_on_replica = is_read_only(kind, request) && self.replica.is_some() && self.plan.reads_replicas;
         let response = match self.begin_and_perform(kind, request).await {
             Ok(response) => response,
             Err(reason) => {
@@ -185,6 +190,9 @@ impl Session {
         for sql in begin {
             self.query(sql).await?;
         }
+
+        // The last reads of a run overlap even if its workload did not.
+        let _open = (!is_read_only(kind, request) && kind != "ready").then(|| plan.overlaps.begin());
         let (ok, field) = (Body::of_type(&format!("{kind}_ok")), |name| request.get(name));
         match (plan.workload.as_str(), kind) {
             (_, "ready" | "setup") => {}

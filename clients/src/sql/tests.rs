@@ -10,6 +10,7 @@ use tokio::io::BufReader;
 use tribunal_maelstrom::Body;
 
 use super::dialect::{Dialect, Promise};
+use super::overlap::OverlapCounter;
 use super::session::{Plan, Session};
 use super::topology::WriteRule;
 use super::wire::{Rows, SqlError, Wire, broken};
@@ -40,6 +41,7 @@ async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String)
         tables: vec!["t".to_owned()],
         features: Vec::new(),
         reads_replicas: false,
+        overlaps: OverlapCounter::default(),
     };
     let mut session = Session::new(
         dialect,

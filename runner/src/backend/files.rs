@@ -13,9 +13,9 @@ use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::Test;
-use crate::checks::availability::WriteTimeline;
-use crate::checks::load::MachineLoad;
-use crate::checks::observations::{CheckedHistory, Observations};
+use crate::checks::activity::Activity;
+use crate::checks::observations::Observations;
+use crate::checks::run::{CheckedHistory, FinishedRun};
 use crate::checks::streamed;
 use crate::checks::streamed::{EVENTS_HELD_MAX, StreamingResult};
 use crate::config::spec::CheckSpec;
@@ -103,13 +103,12 @@ impl PendingDigests {
 pub(crate) fn end(
     test: &Test,
     dir: &RunDir,
-    schedule: &Schedule,
     recorder: &Recorder,
-    (seen, load): (&Observations, &MachineLoad),
+    finished: FinishedRun<'_>,
     policy: &ExitPolicy,
     progress: &dyn Progress,
 ) -> Result<Report, RunError> {
-    let spec = &test.spec;
+    let FinishedRun { spec, seen, .. } = finished;
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
     let history = dir.path().join("history.jsonl");
@@ -122,9 +121,9 @@ pub(crate) fn end(
     });
     let (events, streamed) = read.map_err(unreadable)?;
     let mut checked = match streamed {
-        Some((counts, judgement, writes)) => CheckedHistory {
+        Some((counts, judgement, activity)) => CheckedHistory {
             events: &events,
-            writes,
+            activity,
             counts,
             results: vec![judgement.into()],
         },
@@ -139,7 +138,7 @@ pub(crate) fn end(
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    let mut report = test.report(dir.path(), schedule, checked, seen, load, policy);
+    let mut report = test.report(dir.path(), finished, checked, policy);
     if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
         remove_data(dir);
     }
@@ -149,8 +148,8 @@ pub(crate) fn end(
     Ok(report)
 }
 
-/// The counts of operations, the verdict and the times of writes for a history that was checked while it was read.
-type StreamedCheck = (Vec<FunctionCounts>, Judgement, WriteTimeline);
+/// The counts of operations, the verdict and the activity for a history that was checked while it was read.
+type StreamedCheck = (Vec<FunctionCounts>, Judgement, Activity);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
 /// returned, with the counts and the verdict of the operations.
@@ -164,14 +163,14 @@ fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Opti
         && count > EVENTS_HELD_MAX
     {
         let mut reader = Reader::open(&path)?;
-        let mut writes = WriteTimeline::default();
+        let mut activity = Activity::default();
         let events = std::iter::from_fn(|| reader.next_event().transpose());
-        let events = events.inspect(|event| event.iter().for_each(|event| writes.add(event)));
+        let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
         let followed = streamed::check(specification, checks.options.consistency, events)?;
         if let StreamingResult::Holds(streamed) = followed {
             return Ok((
                 streamed.marks,
-                Some((streamed.counted.functions, streamed.judgement, writes)),
+                Some((streamed.counted.functions, streamed.judgement, activity)),
             ));
         }
     }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
-use tribunal_history::{CauseCode, Ending, Operation, Outcome, Property, PropertyClass, Report};
+use tribunal_history::{CauseCode, Ending, Operation, Property, Report};
 use tribunal_reports::{function_counts, plural, shell_word};
 use tribunal_workload::definition::Protocol;
 use tribunal_workload::maelstrom::MaelstromWorkload;
@@ -20,19 +20,19 @@ use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, jou
 use super::{Driver, command_on, directory_name};
 use crate::backend::run::unless_stopped;
 use crate::backend::{Backend, Test};
-use crate::checks::observations::{Observations, troubles};
+use crate::checks::observations::{Measurements, Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
 use crate::config::resolve::Selection;
 use crate::config::settings::draw_seed;
 use crate::config::settings::maelstrom::MaelstromSettings;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{RunRecord, RunSpec};
 use crate::config::{Check, CheckResult, History, Registry, RunConfig};
 use crate::execution::phases::Phases;
 use crate::execution::{ActiveRun, Stage};
 use crate::output::RunError;
 use crate::support::grouped;
 use crate::support::program::program;
-use crate::verdict::{coverage, property};
+use crate::verdict::{Assessment, BuiltIn, harness_status, measurement};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
 const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);
@@ -85,35 +85,50 @@ impl MaelstromSettings {
                 false => FINAL_READS_WITHIN,
             }),
             min_ok: Some(1),
-            ..RunConfig::from_words(&[])
+            ..RunConfig::default().allowing(&self.coverage)
         };
         let mut flags = BTreeMap::from([
             ("workload".to_owned(), specification.to_owned()),
             ("system".to_owned(), cluster.program.display().to_string()),
         ]);
         flags.extend((!models.is_empty()).then(|| ("consistency".to_owned(), models.iter().join(","))));
-        let backend = Backend::Maelstrom(Box::new(cluster));
-        let mut test = Test::on(backend, &config, seed, &registry, &Selection::default())?;
 
-        let RunSpec {
-            nemesis,
-            checks,
-            record,
-            ..
-        } = &mut test.spec;
-        (nemesis.kinds, nemesis.fixed_schedule) = (kinds, Some(faults));
+        let mut selection = Selection::default();
         for model in models.iter().skip(1) {
-            checks.history.push(Arc::new(ModelCheck(specification, *model)));
+            select(ModelCheck(specification, *model), &mut registry, &mut selection);
         }
-        checks.history.push(Arc::new(FunctionsSucceed));
-        let availability = self.availability.map(|wanted| Arc::new(Availability(wanted)) as _);
-        checks.history.extend(availability);
+        select(FunctionsSucceed, &mut registry, &mut selection);
+        if let Some(wanted) = self.availability {
+            select(Availability(wanted), &mut registry, &mut selection);
+        }
+
         // Such a run is repeated with Maelstrom's flags, not with those of `tribunal run`.
-        (record.argv, record.flags) = (self.argv(seed), flags);
-        let words = record.argv.iter().map(|word| shell_word(word)).join(" ");
-        record.command = Some(format!("{} {words}", program()));
-        Ok(test)
+        let argv = self.argv(seed);
+        selection.command = Some(format!(
+            "{} {}",
+            program(),
+            argv.iter().map(|word| shell_word(word)).join(" ")
+        ));
+        let test = Test::on(
+            Backend::Maelstrom(Box::new(cluster)),
+            &config,
+            seed,
+            &registry,
+            &selection,
+        )?;
+        let record = RunRecord {
+            argv,
+            flags,
+            ..test.spec.record.clone()
+        };
+        let spec = test.spec.with_kinds(kinds).with_schedule(faults, self.time_limit);
+        Ok(test.variant(spec.recorded_as(record)))
     }
+}
+
+fn select(check: impl Check, registry: &mut Registry, selection: &mut Selection) {
+    selection.checks.push(check.name().to_owned());
+    registry.add_check(check);
 }
 
 impl Driver for Config {
@@ -134,7 +149,7 @@ impl Driver for Config {
         Ok(Capabilities::new(self.traits(), Faults::kinds()))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
         Box::pin(run_cluster(self, run))
     }
 
@@ -151,7 +166,7 @@ impl Driver for Config {
 }
 
 /// Does everything between the start and the end of the cluster. Also returns the properties of its network.
-async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Vec<Property>) {
+async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Measurements) {
     let (recorder, stop, mut seen) = (run.recorder, run.stop, Observations::default());
     let not_started = |error: String| format!("the nodes could not be started: {error}");
     run.progress.stage(Stage::Start);
@@ -165,7 +180,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Vec<
         Ok(cluster) => cluster,
         Err(error) => {
             seen.harness_errors.push(not_started(error.to_string()));
-            return (seen, Vec::new());
+            return (seen, Measurements::default());
         }
     };
     match unless_stopped(stop, world.ready()).await {
@@ -179,7 +194,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Vec<
                 std::future::pending().await
             };
             tokio::select! {
-                () = phases.run(run.schedule, &mut seen) => {}
+                _ = phases.run(run.schedule, &mut seen) => {}
                 () = supervised => {}
             }
             seen.unexpected_exits = world.failures();
@@ -193,7 +208,11 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Vec<
         .map_err(|error| seen.harness_errors.push(error.to_string()));
     let properties =
         statistics.map(|statistics| network_properties(&statistics, counts.ok + counts.fail + counts.info));
-    (seen, properties.unwrap_or_default())
+    let measured = Measurements {
+        properties: properties.unwrap_or_default(),
+        ..Measurements::default()
+    };
+    (seen, measured)
 }
 
 /// Describes the traffic of a run. None of these properties can fail: a new leader, for example, may repeat a response
@@ -212,27 +231,16 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
         errors => troubles(&errors),
     };
     let mut properties = vec![
-        coverage("network", "Messages", Outcome::Pass, traffic),
-        property(
-            "left-out",
-            "Node output that was not a valid message",
-            PropertyClass::Harness,
-            Outcome::Pass,
-            ignored,
-        ),
+        measurement("network", "Messages", traffic),
+        harness_status("left-out", "Node output that was not a valid message", Ok(ignored)),
     ];
     if statistics.partitions > 0 {
-        let verdict = if statistics.dropped > 0 {
-            Outcome::Pass
-        } else {
-            Outcome::Vacuous
-        };
         let (partitions, dropped) = (
             plural(statistics.partitions, "partition"),
             plural(statistics.dropped, "message"),
         );
         let detail = format!("{partitions} dropped {dropped}");
-        properties.push(coverage("partitions", "Partitions dropped messages", verdict, detail));
+        properties.push(BuiltIn::Partitions.property(Assessment::counted(statistics.dropped, detail)));
     }
     properties
 }
@@ -297,12 +305,11 @@ impl Check for FunctionsSucceed {
             )
         });
         let detail = functions.chain(silent.sorted()).join("; ");
-        let (verdict, detail) = match counts.iter().all(|count| count.ok > 0) {
-            _ if counts.is_empty() => (Outcome::Vacuous, "no operation was sent".to_owned()),
-            true => (Outcome::Pass, detail),
-            false => (Outcome::Fail, detail),
+        let assessment = match counts.iter().map(|count| count.ok).min() {
+            None => Assessment::untested("no operation was sent"),
+            Some(fewest) => Assessment::counted(fewest, detail).required(),
         };
-        coverage(self.name(), "Each kind of operation succeeded", verdict, detail).into()
+        BuiltIn::EveryFunction.property(assessment).into()
     }
 }
 
@@ -317,20 +324,42 @@ impl Check for Availability {
     fn check(&self, history: &History<'_>) -> CheckResult {
         let (total, operations) = (history.operations().len(), history.operations().iter());
         let ok = operations.filter(|operation| operation.ending == Ending::Ok).count();
-        let verdict = match total {
-            0 => Outcome::Vacuous,
-            _ if ok as f64 / total as f64 >= self.0 => Outcome::Pass,
-            _ => Outcome::Fail,
+        let all = plural(total as u64, "operation");
+        let detail = format!(
+            "{} of {all} succeeded (minimum {}%)",
+            grouped(ok as u64),
+            self.0 * 100.0
+        );
+        let assessment = if total > 0 && (ok as f64 / total as f64) < self.0 {
+            Assessment::violated(detail)
+        } else {
+            Assessment::counted(total, detail)
         };
-        let (ok, total) = (grouped(ok as u64), plural(total as u64, "operation"));
-        let detail = format!("{ok} of {total} succeeded (minimum {}%)", self.0 * 100.0);
-        property(
-            self.name(),
-            "Operations succeed",
-            PropertyClass::Liveness,
-            verdict,
-            detail,
-        )
-        .into()
+        BuiltIn::SuccessRate.property(assessment).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checks::tests::history;
+
+    #[test]
+    fn properties_of_maelstrom_need_witnesses() {
+        let checked = |check: &dyn Check, steps| {
+            check
+                .check(&History::new(&history(steps), &Options::default()))
+                .property
+        };
+        BuiltIn::SuccessRate
+            .assert_both_sides(["write 1", "timeout 1", ""].map(|steps| checked(&Availability(0.5), steps)));
+        BuiltIn::EveryFunction
+            .assert_both_sides(["write 1, read 1", "timeout 1, read 1"].map(|steps| checked(&FunctionsSucceed, steps)));
+        BuiltIn::Partitions.assert_both_sides([3, 0].map(|dropped| {
+            let mut statistics = Statistics::default();
+            statistics.partitions = 1;
+            statistics.dropped = dropped;
+            network_properties(&statistics, 1).pop().expect("a property")
+        }));
     }
 }

@@ -3,10 +3,10 @@
 //! Each backend describes itself with [`Capabilities`], and implements [`Driver`] for the steps of a run that differ.
 
 pub(crate) mod files;
+pub(crate) mod fingerprint;
 mod maelstrom;
 mod preflight;
 pub(crate) mod process;
-mod report;
 pub mod run;
 mod servers;
 #[cfg(feature = "bundled")]
@@ -16,13 +16,13 @@ mod test;
 use std::path::Path;
 
 use futures_util::future::LocalBoxFuture;
-use tribunal_history::{Property, Report, Schedule};
+use tribunal_history::{Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_world_process::{ClusterConfig, System};
 
 pub use self::test::Test;
 use crate::checks::agreement::MinimalRepro;
-use crate::checks::observations::Observations;
+use crate::checks::observations::{Measurements, Observations};
 use crate::config::capabilities::{Capabilities, SystemTraits};
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::WorldName;
@@ -72,19 +72,6 @@ impl Backend {
         }
     }
 
-    /// Fits the backend and a run that was resolved for it to each other.
-    #[cfg_attr(
-        not(feature = "bundled"),
-        expect(unused_variables, reason = "only a simulation adapts")
-    )]
-    pub(crate) fn adapt(&mut self, spec: &mut RunSpec) -> anyhow::Result<()> {
-        #[cfg(feature = "bundled")]
-        if let Self::Simulation(simulated) = self {
-            simulated.adapt(spec)?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn driver(&self) -> &dyn Driver {
         match self {
             Self::Process(system) => system,
@@ -115,9 +102,8 @@ pub(crate) trait Driver {
         Ok(())
     }
 
-    /// Starts the cluster in real time, runs the phases, and stops it. Also returns the properties that the backend
-    /// measured itself.
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)>;
+    /// Starts the cluster in real time, runs the phases, and stops it.
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)>;
 
     /// Checks that the backend can have the node of a crash test.
     fn require_single_node(&self) -> anyhow::Result<()> {

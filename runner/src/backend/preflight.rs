@@ -6,7 +6,7 @@ use crate::backend::Test;
 use crate::config::RunConfig;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::support::counted;
-use crate::verdict::aspect::Aspect;
+use crate::verdict::untested::Gap;
 
 impl RunConfig {
     /// Returns warnings about `test`, which was made from these settings.
@@ -29,7 +29,7 @@ impl RunConfig {
         let unfit = requests.iter();
         let unfit = unfit.filter(|request| !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable));
         let unfit: Vec<&str> = unfit.map(|request| request.name.as_str()).collect();
-        if !unfit.is_empty() && !self.allow_untested.contains(&Aspect::Faults) {
+        if !unfit.is_empty() && !self.allow_untested.contains(&Gap::Faults) {
             let (names, nodes) = (listed(&unfit), counted(total.into(), "node"));
             let problem = format!("{names} cannot be injected into a cluster of {nodes}; raise --nodes");
             let has_others = unfit.len() < requests.len() || !spec.nemesis.triggers.is_empty();

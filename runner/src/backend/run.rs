@@ -19,6 +19,7 @@ use tribunal_world_process::{Harness, LOG_FILE, ToolEnv, ToolRuntime};
 use crate::backend::{Test, files};
 use crate::checks::liveness::{STALL_MAX, describe_stall};
 use crate::checks::load::MachineLoad;
+use crate::checks::run::FinishedRun;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub use crate::compat::run;
@@ -73,29 +74,33 @@ pub(crate) async fn run_test(
         built_in: built_in.as_ref(),
         crash_points: test.crash_points.as_ref(),
         stop: &stop,
+        ends_workload: &Arc::default(),
         progress,
     };
 
     let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
     if let Some(client) = &built_in {
-        measured.extend(client.finish(&mut seen).await);
+        measured.properties.extend(client.finish(&mut seen).await);
+        measured.overlapping_transactions = client.client.overlapping_transactions();
     }
     seen.add_harness_errors(harness.errors());
     seen.stall_max = stall_max;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
-    seen.is_cut_short = stop.load(Ordering::SeqCst);
+    seen.is_cut_short = run.is_cut_short();
     if !seen.interrupted {
         seen.narrowed = unless_stopped(&interrupted, driver.narrow(run, &seen)).await.flatten();
     }
 
     digests.end()?;
-    // What a backend measures about itself is reported like the result of a check.
-    let mut test = test.clone();
-    test.spec = run.refined_spec();
-    let measured = measured.into_iter().map(|property| Arc::new(property) as _);
-    test.spec.checks.history.extend(measured);
-    let report = files::end(&test, &dir, &schedule, &recorder, (&seen, &load), policy, progress)?;
+    let finished = FinishedRun {
+        spec: &run.refined_spec(),
+        schedule: &schedule,
+        seen: &seen,
+        measured: &measured,
+        load: &load,
+    };
+    let report = files::end(test, &dir, &recorder, finished, policy, progress)?;
     if let Some(client) = &built_in {
         client.discard_unused_statements(&report)?;
     }
@@ -162,7 +167,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
     let (recorder, progress, clock) = (run.recorder, run.progress, run.env.clock());
     let (harness, mut periodic) = (Harness::current(), check_early(run));
     let (mut running, mut stall_max) = (std::pin::pin!(running), Duration::ZERO);
-    let stop = || run.stop.store(true, Ordering::SeqCst);
+    let end_workload = || run.ends_workload.store(true, Ordering::SeqCst);
     loop {
         let before = clock.monotonic();
         let done = within(TICK, running.as_mut()).await;
@@ -176,18 +181,21 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
             harness.report(format_args!("cannot write the history: {error}; is the disk full?"));
         }
         if harness.has_failed() {
-            stop();
+            run.stop.store(true, Ordering::SeqCst);
+        }
+        if run.stop.load(Ordering::SeqCst) {
+            end_workload();
         }
         for violation in recorder.violations() {
             progress.violated(&violation);
             if run.spec.config.fail_fast {
-                stop();
+                end_workload();
             }
         }
-        let periodic = periodic.as_mut().filter(|_| !run.stop.load(Ordering::SeqCst));
+        let periodic = periodic.as_mut().filter(|_| !run.is_cut_short());
         if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency())) {
             progress.notice(&format!("VIOLATED: {violation}"));
-            stop();
+            end_workload();
         }
         if let Some(output) = done {
             return (output, stall_max);

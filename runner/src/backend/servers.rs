@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_clients::{Api, BuiltInClient, Endpoint, Options, Url};
-use tribunal_history::{Fault, FaultKind, NodeId, Property};
+use tribunal_history::{Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError, Target};
 use tribunal_reports::shell_word;
 use tribunal_workload::FaultyClient;
@@ -16,7 +16,7 @@ use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Harness, MessageClient, ToolEnv};
 
 use super::{Driver, command_on, directory_name};
-use crate::checks::observations::Observations;
+use crate::checks::observations::{Measurements, Observations};
 use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, SystemTraits};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
@@ -138,8 +138,8 @@ impl Driver for Servers {
         Ok(capabilities)
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
-        Box::pin(async move { (self.run(run).await, Vec::new()) })
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
+        Box::pin(async move { (self.run(run).await, Measurements::default()) })
     }
 
     fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {

@@ -1,25 +1,30 @@
 //! A test that is ready to run, and the steps that turn a [`RunConfig`] into one.
 
 use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_history::Schedule;
+use tribunal_history::{Report, Schedule};
 use tribunal_world_process::NetworkMode;
 
 use crate::backend::Backend;
+use crate::checks::run::{CheckedHistory, FinishedRun};
 use crate::config::nemesis::tables::SequenceFile;
-use crate::config::resolve::{Request, Selection, resolve};
+use crate::config::resolve::{Request, Selection, crash_test, resolve};
 use crate::config::settings::draw_seed;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig};
 use crate::execution::triggers::PointHistory;
+use crate::output::report;
 use crate::support::STAMP;
+use crate::verdict::outcome::ExitPolicy;
 
 /// A test that is ready to run: a system, a workload, checks, faults and settings. Start with [`Test::builder`].
 #[derive(Clone)]
 pub struct Test {
     pub(crate) backend: Backend,
-    pub(crate) spec: RunSpec,
+    pub(crate) spec: Arc<RunSpec>,
     /// The crash points that related tests have tried; `None` for a test that stands alone.
     pub(crate) crash_points: Option<PointHistory>,
 }
@@ -43,17 +48,22 @@ impl Test {
 
     /// Gathers everything that depends on files, the machine or the time, so that [`resolve`] itself can be pure.
     pub(crate) fn on(
-        mut backend: Backend,
+        backend: Backend,
         config: &RunConfig,
         seed: u64,
         registry: &Registry,
         selection: &Selection,
     ) -> anyhow::Result<Self> {
-        let (requested, mut config, mut registry) = (config, config.clone(), registry.clone());
+        let mut config = config.clone();
+        let mut registry = registry.clone();
+        let mut selection = selection.clone();
         if config.crash_test {
             // This comes first, or the error would blame a setting that the user has not made.
             backend.driver().require_single_node()?;
-            crate::config::resolve::crash_test::restrict_settings(&mut config)?;
+            selection
+                .command
+                .get_or_insert_with(|| crash_test::command(&config.with_seed(seed)));
+            crash_test::restrict_settings(&mut config)?;
         }
         let extensions = backend.driver().apply_system_file(&mut config, &mut registry)?;
         let capabilities = backend.driver().probe(&config, seed)?;
@@ -64,7 +74,7 @@ impl Test {
                 .map(|path| SequenceFile::load(path.as_ref()))
                 .transpose()?,
             config,
-            selection,
+            selection: &selection,
             extensions,
             seed,
             argv: std::env::args()
@@ -72,14 +82,35 @@ impl Test {
                 .collect(),
             started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         };
-        let mut spec = resolve(request, capabilities, &registry)?;
-        backend.adapt(&mut spec)?;
-        crate::config::resolve::crash_test::record_command(&mut spec, requested);
-        Ok(Self {
+        let test = Self::of(backend, resolve(request, capabilities, &registry)?);
+        #[cfg(feature = "bundled")]
+        let test = test.into_replayable()?;
+        Ok(test)
+    }
+
+    pub(crate) fn of(backend: Backend, spec: RunSpec) -> Self {
+        Self {
             backend,
-            spec,
+            spec: Arc::new(spec),
             crash_points: None,
-        })
+        }
+    }
+
+    /// Returns another test on the same backend.
+    pub(crate) fn variant(&self, spec: RunSpec) -> Self {
+        Self::of(self.backend.clone(), spec)
+    }
+
+    /// Creates the report of the run in `dir`.
+    pub(crate) fn report(
+        &self,
+        dir: &Path,
+        finished: FinishedRun<'_>,
+        checked: CheckedHistory<'_>,
+        policy: &ExitPolicy,
+    ) -> Report {
+        let (name, commands) = self.backend.driver().name_and_commands(finished.spec, dir);
+        report::of_run(finished, checked, name, commands, policy)
     }
 
     /// Returns the seed, from which all faults and requests derive.

@@ -15,14 +15,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime, Clock as _, Env};
-use tribunal_history::{AnomalyClass, Finding, NodeId, Outcome, Property};
+use tribunal_history::{AnomalyClass, Finding, NodeId, Property};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
-use tribunal_reports::plural;
 use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 
 use crate::support::nanos;
-use crate::verdict::safety;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
 /// or down, and is left out.
@@ -320,24 +319,22 @@ impl Agreement {
 
     /// Returns the property that all members hold the same.
     pub fn property(&self, nodes: usize) -> Property {
-        let (verdict, detail) = match (&self.difference, &self.trouble) {
-            (Some(difference), _) => (Outcome::Fail, difference.sentence()),
-            (None, _) if nodes < 2 => (Outcome::Vacuous, "there is only one member".to_owned()),
-            (None, Some(trouble)) => (Outcome::Unknown, trouble.clone()),
-            (None, None) if self.compared == 0 => (Outcome::Vacuous, "no two members could be compared".to_owned()),
-            (None, None) if self.revision <= 1 => (Outcome::Vacuous, "the members have no data".to_owned()),
-            (None, None) => {
-                let when = match (self.at_rest, self.compared) {
-                    (false, _) => "",
-                    (true, 1) => " after all writes had stopped",
-                    (true, _) => ", the last after all writes had stopped",
-                };
-                let times = plural(self.compared, "comparison");
-                let revision = self.revision;
-                (Outcome::Pass, format!("{times}{when} (revision {revision})"))
-            }
+        let when = match (self.at_rest, self.compared) {
+            (false, _) => "",
+            (true, 1) => " after all writes had stopped",
+            (true, _) => ", the last after all writes had stopped",
         };
-        safety("members-agree", "All replicas have the same data", verdict, detail)
+        BuiltIn::MembersAgree.property(match (&self.difference, &self.trouble) {
+            (Some(difference), _) => Assessment::violated(difference.sentence()),
+            (None, _) if nodes < 2 => Assessment::untested("there is only one member"),
+            (None, Some(trouble)) => Assessment::undecided(trouble),
+            (None, None) if self.compared > 0 && self.revision <= 1 => Assessment::untested("the members have no data"),
+            (None, None) => Assessment::unrefuted(
+                self.compared,
+                |times| format!("{}{when} (revision {})", times.of("comparison"), self.revision),
+                "no two members could be compared",
+            ),
+        })
     }
 }
 
@@ -422,6 +419,8 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::*;
 
     fn contents(newest: i64, kvs: &[(&'static str, &'static str)]) -> MemberContents {

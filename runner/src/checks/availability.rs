@@ -11,16 +11,14 @@ use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::moment;
 use tribunal_history::{
-    Event, FaultKind, Invocation, NemesisAction, NodeId, NodeState, Outcome, Phase, ProcessId, Property, PropertyClass,
-    Value,
+    Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Property, Value,
 };
 
 use crate::checks::coverage::fault_name;
 use crate::checks::liveness::{describe_stall, make_inconclusive};
 use crate::checks::load::MachineLoad;
-use crate::support::{counted, nanos};
-use crate::verdict::aspect::Aspect;
-use crate::verdict::{coverage, property};
+use crate::support::nanos;
+use crate::verdict::{Assessment, BuiltIn, measurement};
 
 /// Shortest outage that is recorded. It limits their number to ten a second.
 const OUTAGE_MIN: Duration = Duration::from_millis(100);
@@ -44,13 +42,16 @@ const READS: [&str; 12] = [
     "defragment",
 ];
 
+/// The reads that wait for data by design, so that a slow one shows no outage.
+const BLOCKING_READS: [&str; 5] = ["poll", "watch", "dequeue", "receive", "drain"];
+
 /// The times at which writes were acknowledged, reduced to the first one and the outages. It is fed one event at a time,
 /// because a long history is not held in memory.
 #[derive(Debug, Default)]
 pub(crate) struct WriteTimeline {
-    /// The time at which each open write was invoked.
-    open: BTreeMap<ProcessId, u64>,
-    pub first_write_ns: Option<u64>,
+    /// The time at which each open operation was invoked, and whether it writes.
+    open: BTreeMap<ProcessId, (u64, bool)>,
+    first_write_ns: Option<u64>,
     /// The time since the last acknowledged write, while the workload runs.
     current: Option<Outage>,
     outages: Vec<Outage>,
@@ -64,12 +65,6 @@ struct Outage {
 }
 
 impl WriteTimeline {
-    pub fn of(events: &[Event]) -> Self {
-        let mut timeline = Self::default();
-        events.iter().for_each(|event| timeline.add(event));
-        timeline
-    }
-
     pub fn add(&mut self, event: &Event) {
         let now = event.time_ns();
         match event {
@@ -78,8 +73,12 @@ impl WriteTimeline {
                 self.current = (event.phase == Phase::Safety).then(|| Outage::at(now));
             }
             Event::Invoke(invocation) => {
-                self.open
-                    .extend(is_write(invocation).then_some((invocation.process, now)));
+                if !BLOCKING_READS.contains(&invocation.function.as_str()) {
+                    self.open.insert(
+                        invocation.process,
+                        (now, is_write(&invocation.function, &invocation.input)),
+                    );
+                }
                 self.extend_outage(now, false);
             }
             Event::Fail(end) | Event::Info(end) => {
@@ -87,13 +86,20 @@ impl WriteTimeline {
                 self.extend_outage(now, true);
             }
             Event::Ok(end) => {
-                let has_written = end.output.get("swapped").and_then(Value::as_bool) != Some(false);
-                let Some(invoked_ns) = self.open.remove(&end.process).filter(|_| has_written) else {
+                let Some((invoked_ns, is_write)) = self.open.remove(&end.process) else {
                     return;
                 };
+                let has_waited = |since_ns: u64| now.saturating_sub(since_ns) >= nanos(OUTAGE_MIN);
+                self.extend_outage(now, has_waited(invoked_ns));
+                if !is_write || !has_written(end) {
+                    return;
+                }
+
                 self.first_write_ns.get_or_insert(now);
-                if self.current.is_some() {
-                    self.extend_outage(now, now.saturating_sub(invoked_ns) >= nanos(OUTAGE_MIN));
+                if let Some(outage) = &mut self.current {
+                    // A new write can end an outage while the operations that have suffered from it are still open.
+                    outage.is_noticed |=
+                        has_waited(outage.span_ns.start) && self.open.values().any(|(ns, _)| has_waited(*ns));
                     self.end_outage();
                     self.current = Some(Outage::at(now));
                 }
@@ -122,7 +128,7 @@ impl WriteTimeline {
             Some(outage) => describe(&outage.span_ns, faults),
             None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
         };
-        Some(coverage("longest-outage", "Longest outage", Outcome::Pass, detail))
+        Some(measurement("longest-outage", "Longest outage", detail))
     }
 }
 
@@ -135,8 +141,13 @@ impl Outage {
     }
 }
 
-fn is_write(invocation: &Invocation) -> bool {
-    match (invocation.function.as_str(), &invocation.input) {
+/// Returns false for a write that has succeeded without changing anything.
+pub(super) fn has_written(end: &Completion) -> bool {
+    end.output.get("swapped").and_then(Value::as_bool) != Some(false)
+}
+
+pub(crate) fn is_write(function: &str, input: &Value) -> bool {
+    match (function, input) {
         ("txn", Value::List(steps)) => steps.iter().any(|step| {
             let function = step.as_elements().and_then(<[Value]>::first);
             function.and_then(Value::as_text) != Some("r")
@@ -199,43 +210,38 @@ impl AvailabilityCheck<'_> {
         // An outage that the machine cannot explain decides, however short it is.
         let explained = too_long.map(|span_ns| (self.explanation(&span_ns), span_ns));
         let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), length(span_ns)));
-        let title = "The cluster serves while a minority is faulty";
-        let create = |verdict, detail| property("max-outage", title, PropertyClass::Liveness, verdict, detail);
-        let mut available = match worst {
-            None => create(Outcome::Pass, format!("no such outage lasted longer than {limit}")),
-            Some((explanation, span_ns)) => {
-                let detail = format!("{} (the limit is {limit})", describe(&span_ns, self.faults));
-                let mut failed = create(Outcome::Fail, detail);
-                if let Some(explanation) = explanation {
-                    make_inconclusive(&mut failed, &explanation, "--max-outage");
-                }
-                failed
-            }
-        };
+
         // A store that recovers only when the fault ends would pass any shorter fault.
         let is_test = |fault: &&FaultSummary| {
             let lasts = |period| length(&overlap(&span_of(fault), period)) > self.limit;
             fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
         };
-        let exercised = match self.faults.iter().filter(is_test).count() {
-            0 => {
-                let detail = match self.members {
-                    0..3 => "a cluster needs three nodes to have a minority".to_owned(),
-                    _ => format!(
-                        "no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"
-                    ),
-                };
-                if available.verdict == Outcome::Pass {
-                    available.verdict = Outcome::Vacuous;
-                }
-                Aspect::MinorityFault.untested(true, detail)
-            }
-            count => {
-                let detail = format!("{} on a minority lasted longer than {limit}", counted(count, "fault"));
-                Aspect::MinorityFault.property(Outcome::Pass, detail)
-            }
+        let tests = self.faults.iter().filter(is_test).count();
+        let reason = match self.members {
+            0..3 => "a cluster needs three nodes to have a minority".to_owned(),
+            _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
         };
-        [available, exercised]
+
+        let mut available = BuiltIn::MaxOutage.property(match &worst {
+            None => Assessment::unrefuted(
+                tests,
+                |faults| format!("no outage under {} lasted longer than {limit}", faults.of("such fault")),
+                &reason,
+            ),
+            Some((_, span_ns)) => {
+                Assessment::violated(format!("{} (the limit is {limit})", describe(span_ns, self.faults)))
+            }
+        });
+        if let Some((Some(explanation), _)) = worst {
+            make_inconclusive(&mut available, &explanation, "--max-outage");
+        }
+
+        let exercised = Assessment::unrefuted(
+            tests,
+            |faults| format!("{} on a minority lasted longer than {limit}", faults.of("fault")),
+            reason,
+        );
+        [available, BuiltIn::MinorityFault.property(exercised.required())]
     }
 
     fn explanation(&self, span_ns: &Range<u64>) -> Option<String> {
@@ -293,9 +299,10 @@ impl AvailabilityCheck<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{Completion, Fault, NemesisEvent, PhaseEvent, Select, Seq};
+    use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Select, Seq};
 
     use super::*;
+    use crate::checks::activity::Activity;
     use crate::checks::load::tests::{SECOND, busy_machine};
 
     /// Returns 20 seconds of a history. Each second has a read that succeeds, and a write that succeeds outside `outage`.
@@ -342,6 +349,10 @@ mod tests {
     }
 
     fn outcomes(events: &[Event], load: &MachineLoad) -> [Outcome; 2] {
+        properties(events, load).map(|property| property.verdict)
+    }
+
+    fn properties(events: &[Event], load: &MachineLoad) -> [Property; 2] {
         let check = AvailabilityCheck {
             limit: Duration::from_secs(4),
             members: 3,
@@ -349,9 +360,7 @@ mod tests {
             faults: &tribunal_reports::fault_summaries(events, 30 * SECOND),
             load,
         };
-        check
-            .properties(&WriteTimeline::of(events))
-            .map(|property| property.verdict)
+        check.properties(&Activity::of(events).outages)
     }
 
     #[test]
@@ -385,7 +394,8 @@ mod tests {
         let longest = |outage| {
             let events = history(outage, &[(2..4, 2), (6..9, 1)]);
             let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
-            WriteTimeline::of(&events)
+            Activity::of(&events)
+                .outages
                 .longest_outage(&faults)
                 .map(|property| property.detail)
         };
@@ -407,5 +417,26 @@ mod tests {
             assert_eq!(longest(outage).as_deref(), Some(expected));
         }
         assert_eq!(longest(0..20), None);
+    }
+
+    #[test]
+    fn outage_counts_while_its_operations_are_still_waiting() {
+        let idle = MachineLoad::default();
+        let [served, exercised] = properties(&history(0..0, &[(2..10, 1)]), &idle);
+        let [untested, too_short] = properties(&history(0..0, &[(2..3, 1)]), &idle);
+
+        // Nothing times out. One write hangs from the third second on, and the next one starts in the ninth.
+        let mut events = history(0..0, &[(2..10, 1)]);
+        events.retain_mut(|event| match event {
+            Event::Invoke(hanging) if hanging.time_ns == 3 * SECOND && hanging.function == "write" => {
+                hanging.process = ProcessId(1);
+                true
+            }
+            _ => !(3 * SECOND..9 * SECOND).contains(&event.time_ns()),
+        });
+        let [hung, _] = properties(&events, &idle);
+        assert!(hung.detail.contains("for 7.0 s"), "{hung:?}");
+        BuiltIn::MaxOutage.assert_both_sides([served, hung, untested]);
+        BuiltIn::MinorityFault.assert_both_sides([exercised, too_short]);
     }
 }

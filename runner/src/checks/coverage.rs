@@ -1,12 +1,4 @@
-//! The account of a run's coverage: what was requested, what was available, and what happened.
-//!
-//! Each [`Aspect`] is a coverage property with the same id, so reports and campaigns need no other record of it:
-//!
-//! | The aspect was | Outcome | Effect |
-//! |---|---|---|
-//! | exercised | holds | |
-//! | requested in a flag or a file, and unavailable or never exercised | violated | The run exits 3. |
-//! | only a default, or accepted with `--allow-untested` | not exercised | The headline of a pass names it. |
+//! Compares the faults that a run was asked for with those that were available, and with what happened.
 
 #[cfg(test)]
 mod tests;
@@ -17,15 +9,20 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, FaultKind, Outcome, Property, Schedule, Select, Step};
+use tribunal_history::{Fault, FaultKind, Property, Schedule, Select, Step};
 
+use super::activity::Activity;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalRequest, RunSpec};
 use crate::support::counted;
-use crate::verdict::aspect::{Aspect, describe_untested};
+use crate::verdict::untested::describe_untested;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Largest number of untested faults that a headline names one by one. It covers the default faults.
 const NAMED_MAX: usize = 6;
+
+/// Shortest fault during which some operation is expected to succeed.
+const SILENCE_MIN: Duration = Duration::from_millis(100);
 
 /// The reason why a fault never took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,8 +51,9 @@ pub(crate) struct CoverageAccount<'a> {
     /// The kinds of the schedule that had no turn.
     pub not_tried: &'a [FaultKind],
     pub leaders: &'a [LeaderSpan],
-    /// The time of the first acknowledged write.
-    pub first_write_ns: Option<u64>,
+    pub activity: &'a Activity,
+    /// True if no node has created a file in its data directory.
+    pub has_empty_disks: bool,
 }
 
 impl CoverageAccount<'_> {
@@ -83,7 +81,23 @@ impl CoverageAccount<'_> {
             names => names.into_keys().join(", "),
         };
         let untested = describe_untested(properties, &faults);
-        format!("under {}{changes}{untested}", counted(effective, "fault"))
+        let is_silent = |fault: &&FaultSummary| {
+            let lasted_ns = fault.stop_ns.map_or(0, |ns| ns.saturating_sub(fault.start_ns));
+            fault.effective && fault.ok_meanwhile == 0 && Duration::from_nanos(lasted_ns) >= SILENCE_MIN
+        };
+        let silent = match self.faults.iter().filter(is_silent).count() {
+            0 => String::new(),
+            count => {
+                let can_be_limited = self.spec.config.max_outage.is_none() && self.spec.cluster.nodes >= 3;
+                let hint = if can_be_limited && count * 2 > effective {
+                    " (see --max-outage)"
+                } else {
+                    ""
+                };
+                format!("; {} saw no successful operation{hint}", counted(count, "fault"))
+            }
+        };
+        format!("under {}{changes}{silent}{untested}", counted(effective, "fault"))
     }
 
     fn has_taken_effect(&self, request: &FaultRequest) -> bool {
@@ -141,7 +155,9 @@ impl CoverageAccount<'_> {
     fn requested_faults(&self) -> Option<Property> {
         let mut untested = self.untested_faults();
         if untested.is_empty() {
-            return (!self.faults.is_empty()).then(|| Aspect::Faults.property(Outcome::Pass, "no fault was left out"));
+            let effective = self.faults.iter().filter(|fault| fault.effective).count();
+            let all = Assessment::counted(effective, "no fault was left out".to_owned());
+            return (effective > 0).then(|| BuiltIn::Faults.property(all));
         }
         // The defaults would hide what the user has to change.
         let requested = self
@@ -154,7 +170,7 @@ impl CoverageAccount<'_> {
             let names = listed(group.iter().map(|(_, name)| name));
             format!("{names} {}", self.explain(group[0].0))
         });
-        Some(Aspect::Faults.untested(!requested.is_empty(), reasons.join("; ")))
+        Some(BuiltIn::Faults.property(Assessment::untested(reasons.join("; ")).required_if(!requested.is_empty())))
     }
 
     fn explain(&self, miss: FaultMiss) -> String {
@@ -182,7 +198,7 @@ impl CoverageAccount<'_> {
     /// A change is required if a fault was long enough to depose a leader. A leader that only receives nothing may go
     /// on leading, since its followers still receive its heartbeats.
     fn leader_change(&self) -> Option<Property> {
-        let (cluster, aspect) = (&self.spec.cluster, Aspect::LeaderChange);
+        let cluster = &self.spec.cluster;
         let is_deposing = |step: &Step| {
             let is_aimed = !matches!(step.fault.select(), Select::Nodes { .. });
             let is_long = Duration::from_millis(step.duration_ms) > cluster.election_timeout * 4;
@@ -192,28 +208,33 @@ impl CoverageAccount<'_> {
             );
             is_aimed && is_long && disables && cluster.nodes > 1
         };
-        Some(match (self.leader_changes(), self.spec.system.leadership) {
-            (_, Leadership::Ignored | Leadership::Unknown) => return None,
+        let (is_required, reason) = match self.spec.system.leadership {
+            Leadership::Ignored | Leadership::Unknown => return None,
             // Faults were aimed at a leader that was never known.
-            (0, Leadership::Named) if self.leaders.is_empty() => aspect.untested(
+            Leadership::Named if self.leaders.is_empty() => (
                 !self.faults.is_empty(),
                 "`leader` never named a node; see its errors in tribunal.log, and raise timeouts.leader if it is slow",
             ),
             // The system decides when another leader takes over, so a change is not required. One may also have
             // gone unseen while `leader` was failing.
-            (0, Leadership::Named) if self.schedule.steps.is_empty() || self.spec.nemesis.adaptive_timing.is_some() => {
-                aspect.untested(false, "`leader` showed no change")
+            Leadership::Named if self.schedule.steps.is_empty() || self.spec.nemesis.adaptive_timing.is_some() => {
+                (false, "`leader` showed no change")
             }
-            (0, Leadership::Named) => aspect.untested(
+            Leadership::Named => (
                 false,
                 "`leader` showed no change; with --fault-timing adaptive, faults last until a failover",
             ),
-            (0, _) if self.schedule.steps.iter().any(is_deposing) => {
-                aspect.untested(true, "the leader never changed, so elections were not tested")
+            Leadership::Elected if self.schedule.steps.iter().any(is_deposing) => {
+                (true, "the leader never changed, so elections were not tested")
             }
-            (0, _) => aspect.untested(false, "no fault affected the leader for long enough"),
-            (changes, _) => aspect.property(Outcome::Pass, format!("{} observed", counted(changes, "change"))),
-        })
+            Leadership::Elected => (false, "no fault affected the leader for long enough"),
+        };
+        let changed = Assessment::unrefuted(
+            self.leader_changes(),
+            |changes| format!("{} observed", changes.of("change")),
+            reason,
+        );
+        Some(BuiltIn::LeaderChange.property(changed.required_if(is_required)))
     }
 
     /// A kill tests durability only if it loses unsynced writes, and there was an acknowledged write to lose.
@@ -221,8 +242,6 @@ impl CoverageAccount<'_> {
         let is_kill =
             |fault: &&FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
         let kills = self.faults.iter().filter(is_kill).collect_vec();
-        let is_after_write = |kill: &&&FaultSummary| self.first_write_ns.is_some_and(|ns| ns < kill.start_ns);
-        let count = kills.iter().filter(is_after_write).count();
         let (disk, kinds) = (self.spec.disk(), &self.spec.nemesis.kinds);
         let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
         let why = match disk {
@@ -235,11 +254,11 @@ impl CoverageAccount<'_> {
             DiskModel::Unknown => "unless your kill command also drops unsynced writes",
             DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
             _ if kills.is_empty() => "no node was killed; raise --time-limit",
-            _ if count == 0 => "no write was acknowledged before the last kill; kill later, or raise --time-limit",
-            DiskModel::Volatile | DiskModel::VolatileFileSystem => {
-                let detail = format!("{} after an acknowledged write", counted(count, "kill"));
-                return Some(Aspect::PowerFailure.property(Outcome::Pass, detail));
+            _ if self.has_empty_disks => "no node created a file in {data}; make the store keep its files there",
+            _ if self.activity.writes_before_kill == 0 => {
+                "no write was acknowledged before the last kill; kill later, or raise --time-limit"
             }
+            DiskModel::Volatile | DiskModel::VolatileFileSystem => "no read succeeded after a kill",
         };
         // Few runs have time for all kinds of faults, and the disk serves its purpose with its own faults too.
         let has_disk_fault = self
@@ -248,7 +267,18 @@ impl CoverageAccount<'_> {
             .any(|fault| fault.effective && fault.kind.group() == "disk");
         let is_needed = !kills.is_empty() || is_planned && !has_disk_fault;
         let is_requested = self.spec.requested.has_volatile_disk && is_needed && disk.loses_unsynced_writes();
-        Some(Aspect::PowerFailure.untested(is_requested, format!("durability was not tested: {why}")))
+
+        let could_lose_writes = disk.loses_unsynced_writes() && !self.has_empty_disks;
+        let tested = Assessment::unrefuted(
+            if could_lose_writes {
+                self.activity.writes_read_after_kill
+            } else {
+                0
+            },
+            |writes| format!("a kill and a read followed {}", writes.of("acknowledged write")),
+            format!("durability was not tested: {why}"),
+        );
+        Some(BuiltIn::PowerFailure.property(tested.required_if(is_requested)))
     }
 }
 
@@ -259,13 +289,15 @@ pub(crate) fn unavailable(spec: &RunSpec) -> Vec<Property> {
     let may_kill =
         nemesis.kinds.contains(&FaultKind::Kill) || !nemesis.custom.is_empty() || !nemesis.triggers.is_empty();
     let properties = spec.unavailable.iter().filter_map(|missing| match missing.request {
-        OptionalRequest::PrivateNetwork => Some(Aspect::PrivateNetwork.untested(false, &missing.reason)),
+        OptionalRequest::PrivateNetwork => {
+            Some(BuiltIn::PrivateNetwork.property(Assessment::untested(&missing.reason)))
+        }
         OptionalRequest::VolatileDisk => {
             let detail = format!(
                 "the system file asks for a volatile disk, which is unavailable: {}",
                 missing.reason
             );
-            Some(Aspect::VolatileDisk.untested(may_kill, detail))
+            Some(BuiltIn::VolatileDisk.property(Assessment::untested(detail).required_if(may_kill)))
         }
         // These are part of the properties for crash points and faults.
         OptionalRequest::FileEvents | OptionalRequest::Fault(_) => None,

@@ -8,30 +8,24 @@ use std::path::{Path, PathBuf};
 use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::text::plural;
-use tribunal_history::{Evidence, Incarnation, NodeId, Outcome, Property};
+use tribunal_history::{Evidence, Incarnation, NodeId, Property};
 
 use crate::support::grouped;
-use crate::verdict::{coverage, safety};
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Id of the property that acknowledged writes were durable on a majority.
-pub const ACKNOWLEDGED: &str = "acknowledged-writes-proved";
+pub const ACKNOWLEDGED: &str = BuiltIn::QuorumDurability.id();
 
 /// Checks that each acknowledged write was committed before the acknowledgement and durable on a majority, by the
 /// evidence of the nodes and by the disks that they left. `dir` is the run directory; its nodes have ended.
 pub fn acknowledged(dir: &Path) -> Property {
-    let (verdict, detail) = match read_folder(&dir.join("evidence")) {
-        Err(why) => (Outcome::Unknown, format!("not checked: {why}")),
-        Ok(RunEvidence { lives, .. }) => summary(&prove(&lives, &disks(&dir.join("nodes")))),
-    };
-    safety(
-        ACKNOWLEDGED,
-        "Each acknowledged write was durable on a majority",
-        verdict,
-        detail,
-    )
+    BuiltIn::QuorumDurability.property(match read_folder(&dir.join("evidence")) {
+        Err(why) => Assessment::undecided(format!("not checked: {why}")),
+        Ok(RunEvidence { lives, .. }) => assess(&prove(&lives, &disks(&dir.join("nodes")))),
+    })
 }
 
-fn summary(proof: &Proof) -> (Outcome, String) {
+fn assess(proof: &Proof) -> Assessment {
     let Proof {
         acknowledged,
         proved,
@@ -39,7 +33,7 @@ fn summary(proof: &Proof) -> (Outcome, String) {
         against,
     } = proof;
     if *acknowledged == 0 {
-        return (Outcome::Vacuous, "no write was acknowledged".to_owned());
+        return Assessment::untested("no write was acknowledged");
     }
     // What a node did wrong comes first, then how many writes are affected.
     let mut parts = against.clone();
@@ -55,7 +49,11 @@ fn summary(proof: &Proof) -> (Outcome, String) {
     }
     let detail = parts.join("; ");
     let is_proved = against.is_empty() && proved == acknowledged && on_disks.is_none_or(|held| held == *acknowledged);
-    (if is_proved { Outcome::Pass } else { Outcome::Fail }, detail)
+    if is_proved {
+        Assessment::counted(*proved, detail)
+    } else {
+        Assessment::violated(detail)
+    }
 }
 
 /// The evidence of a run on processes.
@@ -241,24 +239,20 @@ impl Snapshots {
     /// Returns the property that members were brought up to date by a snapshot; vacuous if none had to be.
     pub fn property(self) -> Property {
         let Self { made, received, purges } = self;
-        coverage(
-            "snapshots",
-            "Snapshots brought members up to date",
-            if received > 0 { Outcome::Pass } else { Outcome::Vacuous },
-            format!(
-                "{received} received, {made} taken, {purges}",
-                received = plural(received, "snapshot"),
-                made = grouped(made),
-                purges = plural(purges, "log purge")
-            ),
-        )
+        let detail = format!(
+            "{} received, {} taken, {}",
+            plural(received, "snapshot"),
+            grouped(made),
+            plural(purges, "log purge")
+        );
+        BuiltIn::Snapshots.property(Assessment::counted(received, detail))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tribunal_history::evidence::{Stamped, encode};
-    use tribunal_history::{LogIndex, Term};
+    use tribunal_history::{LogIndex, Outcome, Term};
 
     use super::*;
 
@@ -293,16 +287,16 @@ mod tests {
             on_disks: Some(on_disks),
             against: Vec::new(),
         };
-        let (verdict, detail) = summary(&proof(633, 633));
+        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(633, 633)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(
             detail.starts_with("1,223 of 1,856 acknowledged writes could not be shown"),
             "{detail}"
         );
-        let (verdict, detail) = summary(&proof(1_856, 1_855));
+        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_855)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(detail.contains("; 1 no longer on a majority"), "{detail}");
-        let (verdict, detail) = summary(&proof(1_856, 1_856));
+        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_856)));
         assert_eq!(verdict, Outcome::Pass);
         assert!(
             detail.starts_with("1,856 acknowledged writes, each durable"),
@@ -367,5 +361,17 @@ mod tests {
         fs::write(folder.join("n2-0.bin"), "no evidence").expect("written");
         let counted = Snapshots::count(dir.path());
         assert_eq!((counted.purges, counted.property().verdict), (2, Outcome::Vacuous));
+    }
+
+    #[test]
+    fn quorum_durability_needs_an_acknowledged_write() {
+        BuiltIn::QuorumDurability.assert_both_sides([(2, 2), (2, 1), (0, 0)].map(|(acknowledged, proved)| {
+            BuiltIn::QuorumDurability.property(assess(&Proof {
+                acknowledged,
+                proved,
+                on_disks: None,
+                against: Vec::new(),
+            }))
+        }));
     }
 }

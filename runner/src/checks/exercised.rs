@@ -7,8 +7,7 @@ use tribunal_history::report::FunctionCounts;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, PropertyClass, Value};
 
 use crate::support::{counted, grouped};
-use crate::verdict::aspect::Aspect;
-use crate::verdict::coverage;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
 const ATTEMPTS_MIN: u64 = 20;
@@ -57,12 +56,7 @@ pub(crate) fn property(
             vacuous.detail.clone()
         }
     };
-    Some(coverage(
-        "exercised",
-        "The workload was exercised",
-        Outcome::Fail,
-        detail,
-    ))
+    Some(BuiltIn::Exercised.property(Assessment::untested(detail).required()))
 }
 
 /// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
@@ -81,17 +75,20 @@ pub(crate) fn queue_losses(specification: &str, events: &[Event]) -> Option<Prop
         .flat_map(|output| output.as_elements().unwrap_or(std::slice::from_ref(output)))
         .collect();
     let values = enqueues.iter().filter_map(|enqueue| enqueue.input.get("value"));
-    Some(match values.filter(|value| !returned.contains(value)).count() {
-        0 => Aspect::LostWrites.property(Outcome::Pass, "every acknowledged value came out of the queue"),
-        missing => Aspect::LostWrites.untested(
-            true,
-            format!(
-                "{} never came out of the queue, but indeterminate dequeues can explain that; let your client \
-                 receive and acknowledge separately",
-                counted(missing, "acknowledged value")
-            ),
+    let assessment = match values.filter(|value| !returned.contains(value)).count() {
+        0 => Assessment::unrefuted(
+            enqueues.len(),
+            |values| format!("every acknowledged value came out of the queue ({values})"),
+            "no value was enqueued",
         ),
-    })
+        missing => Assessment::untested(format!(
+            "{} never came out of the queue, but indeterminate dequeues can explain that; let your client \
+             receive and acknowledge separately",
+            counted(missing, "acknowledged value")
+        )),
+    };
+    // The other eventually consistent workloads have no queue.
+    (!enqueues.is_empty()).then(|| BuiltIn::LostWrites.property(assessment.required()))
 }
 
 #[cfg(test)]
@@ -118,15 +115,16 @@ mod tests {
 
     #[test]
     fn a_queue_whose_losses_can_hide_behind_timeouts_is_not_tested() {
-        for (output, expected) in [("1", Outcome::Pass), ("null", Outcome::Fail)] {
+        let cases = ["1", "null"].map(|output| {
             let lines = [
                 operation(0, "enqueue", r#"{"value":1}"#, "ok", "null"),
                 operation(1, "dequeue", "null", "info", "null"),
                 operation(0, "dequeue", "null", "ok", output),
             ];
-            let property = queue_losses("total-queue", &events(&lines.concat()));
-            assert_eq!(property.map(|property| property.verdict), Some(expected));
-        }
+            queue_losses("total-queue", &events(&lines.concat())).expect("a queue")
+        });
+        assert_eq!(cases[1].verdict, Outcome::Fail);
+        BuiltIn::LostWrites.assert_both_sides(cases);
     }
 
     #[test]

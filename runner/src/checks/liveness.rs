@@ -3,21 +3,83 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribunal_history::{Event, Incarnation, NodeState, Outcome, Phase, Property};
+use tribunal_history::text::listed;
+use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase, Property};
 use tribunal_workload::progress_property;
 
+use super::observations::FollowerProbe;
 use crate::checks::load::{MachineLoad, percent};
 use crate::checks::observations::Observations;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Longest stall of Tribunal after which a check of timing still proves something.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
 
-/// Returns the property that every node serves again within `bound` after the faults.
-pub(crate) fn recovery(bound: Duration, seen: &Observations, events: &[Event], load: &MachineLoad) -> Property {
-    let mut property = progress_property(seen.progress.as_deref().unwrap_or_default(), bound);
-    if seen.progress.is_none() {
-        property.detail = "the run ended before its liveness phase".to_owned();
+/// Returns the property that the nodes serve again within `bound` after the faults. `served` are those that did.
+pub(crate) fn recovery(
+    bound: Duration,
+    seen: &Observations,
+    served: &[NodeId],
+    events: &[Event],
+    load: &MachineLoad,
+) -> Property {
+    let Some(progress) = &seen.progress else {
+        return BuiltIn::Recovery.property(Assessment::untested("the run ended before its liveness phase"));
+    };
+
+    let Property { verdict, detail, .. } = progress_property(progress, bound);
+    if verdict == Outcome::Pass && (1..progress.len()).contains(&served.len()) {
+        let slowest = progress
+            .iter()
+            .filter_map(|node| node.read_after)
+            .max()
+            .unwrap_or_default();
+        let detail = format!(
+            "{} completed a write and a read within {:.2} s",
+            listed(served),
+            slowest.as_secs_f64()
+        );
+        let title = "The cluster serves after the faults end";
+        return BuiltIn::Recovery.named(BuiltIn::Recovery.id(), title, Assessment::counted(served.len(), detail));
     }
+    let property = BuiltIn::Recovery.property(Assessment::adopted(verdict, served.len(), detail));
+    excuse_slow_machine(property, bound, seen, events, load)
+}
+
+/// Returns the property that the nodes to which no client was routed still work.
+pub(crate) fn followers(
+    bound: Duration,
+    probe: &FollowerProbe,
+    seen: &Observations,
+    events: &[Event],
+    load: &MachineLoad,
+) -> Property {
+    let assessment = match probe {
+        FollowerProbe::Skipped { followers, reason } => {
+            Assessment::untested(format!("{} served no request; {reason}", listed(followers)))
+        }
+        FollowerProbe::Failed { paused, running } => Assessment::violated(format!(
+            "with {} paused, {} did not complete a write and a read within {:.0} s",
+            listed(paused),
+            listed(running),
+            bound.as_secs_f64()
+        )),
+        FollowerProbe::Passed { followers } => Assessment::counted(
+            followers.len(),
+            format!("a write succeeded while a majority needed {}", listed(followers)),
+        ),
+    };
+    excuse_slow_machine(BuiltIn::Followers.property(assessment), bound, seen, events, load)
+}
+
+/// Makes a missed bound in the liveness phase inconclusive if the machine can explain it.
+fn excuse_slow_machine(
+    mut property: Property,
+    bound: Duration,
+    seen: &Observations,
+    events: &[Event],
+    load: &MachineLoad,
+) -> Property {
     if property.verdict != Outcome::Fail {
         return property;
     }
@@ -120,6 +182,7 @@ mod tests {
         recovery(
             Duration::from_secs(10),
             &seen,
+            &[],
             &Vec::from_iter(life.chain(phases)),
             load,
         )

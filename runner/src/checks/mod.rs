@@ -1,5 +1,6 @@
 //! Turns a history and the runner's own observations into properties.
 
+pub(crate) mod activity;
 pub mod agreement;
 pub(crate) mod availability;
 pub(crate) mod coverage;
@@ -9,4 +10,7 @@ pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod observations;
 pub mod replica_dumps;
+pub(crate) mod run;
 pub mod streamed;
+#[cfg(test)]
+pub(crate) mod tests;

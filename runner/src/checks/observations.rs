@@ -1,4 +1,4 @@
-//! Turns the results of a run into properties, each with its counts, and into one verdict.
+//! What the runner observes beside the history, and the properties that follow from it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,23 +6,20 @@ use std::time::Duration;
 use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
 use tribunal_checker::raft::Judged;
-use tribunal_history::report::FunctionCounts;
-use tribunal_history::{Event, Outcome, Phase, Property, PropertyClass, Value};
+use tribunal_history::text::listed;
+use tribunal_history::{Event, NodeId, Outcome, Phase, Property, Value};
 use tribunal_reports::{grouped, plural};
 use tribunal_workload::{NodeProgress, NodeReads};
 #[cfg(feature = "bundled")]
 use tribunal_world_simulation::Audited;
 
 use crate::checks::agreement::{Agreement, MinimalRepro};
-use crate::checks::availability::WriteTimeline;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{MachineLoad, percent};
 use crate::checks::replica_dumps::NodeDumps;
-use crate::config::spec::RunSpec;
-use crate::config::{CheckResult, History, check, planted};
 use crate::support::counted;
 use crate::verdict::headline::EXIT_SEPARATOR;
-use crate::verdict::{coverage, property, safety};
+use crate::verdict::{Assessment, BuiltIn, harness_status};
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -78,6 +75,35 @@ impl Observations {
     }
 }
 
+/// Further observations, for which the released [`Observations`] has no fields.
+#[derive(Debug, Default)]
+pub(crate) struct Measurements {
+    /// The properties that a backend or a built-in client has decided itself.
+    pub properties: Vec<Property>,
+    /// Present if clients are routed to the leader, and some nodes served none of them after the heal.
+    pub followers: Option<FollowerProbe>,
+    /// True if no node has created a file in its data directory.
+    pub has_empty_disks: bool,
+    /// The number of transactions that began while the server had another one open, if the client can tell.
+    pub overlapping_transactions: Option<u64>,
+}
+
+/// The result of making a majority depend on each follower.
+#[derive(Debug)]
+pub(crate) enum FollowerProbe {
+    Skipped {
+        followers: Vec<NodeId>,
+        reason: &'static str,
+    },
+    Failed {
+        paused: Vec<NodeId>,
+        running: Vec<NodeId>,
+    },
+    Passed {
+        followers: Vec<NodeId>,
+    },
+}
+
 /// A task of the system under test that panicked or acted after its node's death.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyCode {
@@ -87,72 +113,9 @@ pub struct FaultyCode {
     pub backtrace: Option<String>,
 }
 
-/// A recorded history with its counts and the results of its checks.
-pub(crate) struct CheckedHistory<'a> {
-    /// All events, or those that are not part of operations if the history is too long to hold.
-    pub events: &'a [Event],
-    pub writes: WriteTimeline,
-    /// The counts of operations by function.
-    pub counts: Vec<FunctionCounts>,
-    /// One result for each check of the test.
-    pub results: Vec<CheckResult>,
-}
-
-impl<'a> CheckedHistory<'a> {
-    /// Applies every check of a run to a history that is held in memory.
-    pub fn of(spec: &RunSpec, events: &'a [Event]) -> Self {
-        let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
-        let checks = spec.checks.history.iter();
-        Self {
-            events,
-            writes: WriteTimeline::of(events),
-            results: checks.map(|each| check::run(&**each, &history)).collect(),
-            counts: tribunal_reports::function_counts(history.operations()),
-        }
-    }
-}
-
-/// Makes a failure of coverage inconclusive. A cluster that is too slow to recover also completes too little, and the
-/// verdict must name that cause.
-pub(crate) fn inconclusive_if_coverage_failed(property: &mut Property) {
-    if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
-        property.verdict = Outcome::Unknown;
-    }
-}
-
-/// Makes a failure inconclusive, since the machine may have stalled the members as long as Tribunal.
-pub(crate) fn inconclusive_for_stalls(property: &mut Property) {
-    if property.verdict == Outcome::Fail {
-        property.verdict = Outcome::Unknown;
-        property
-            .detail
-            .push_str(" Tribunal itself was stalled, so this result is inconclusive.");
-    }
-}
-
-/// Returns the property for a planted bug that did not show, with the commands that find it.
-pub(crate) fn not_caught(names: &str) -> Property {
-    let mut commands = names.split(',').filter_map(planted::commands);
-    let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
-    coverage(
-        "planted-bug-caught",
-        "The planted bug was caught",
-        Outcome::Vacuous,
-        detail,
-    )
-}
-
-/// Makes a failure of coverage vacuous, since the rest of the run might have reached it.
-pub(crate) fn not_exercised_if_cut_short(property: &mut Property) {
-    if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
-        property.verdict = Outcome::Vacuous;
-        property.detail = format!("the run ended early ({})", property.detail);
-    }
-}
-
 /// Returns the property for an invariant of the protocol.
 #[cfg(feature = "bundled")]
-pub(crate) fn invariant(judged: &Judged) -> Property {
+pub(super) fn invariant(judged: &Judged) -> Property {
     let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
         Outcome::Vacuous => "no relevant event occurred".to_owned(),
@@ -160,14 +123,18 @@ pub(crate) fn invariant(judged: &Judged) -> Property {
         _ => format!("no violation in {times}"),
     };
     let title = format!("Protocol: {}", judged.title);
-    safety(judged.id, &title, judged.outcome, detail)
+    BuiltIn::ProtocolInvariant.named(
+        judged.id,
+        &title,
+        Assessment::adopted(judged.outcome, judged.judged, detail),
+    )
 }
 
 /// The detail of the property `final-reads` in a run that was cut short.
 pub const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
 
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
-pub(crate) fn final_reads(seen: &Observations) -> Property {
+pub(super) fn final_reads(seen: &Observations, served: &[NodeId], is_required: bool) -> Property {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
     let read: usize = reads.iter().map(|node| node.read.len()).sum();
     let unread: Vec<String> = reads
@@ -175,28 +142,26 @@ pub(crate) fn final_reads(seen: &Observations) -> Property {
         .filter(|node| !node.unread.is_empty())
         .map(|node| format!("{} on {}", counted(node.unread.len(), "key"), node.node))
         .collect();
-    let (verdict, detail) = if reads.is_empty() {
-        (Outcome::Vacuous, ENDED_BEFORE_FINAL_READS.to_owned())
-    } else if read == 0 && unread.is_empty() {
-        (Outcome::Vacuous, "the workload made no final reads".to_owned())
-    } else if unread.is_empty() {
-        (
-            Outcome::Pass,
-            format!("{} on {}", counted(read, "read"), counted(reads.len(), "node")),
-        )
+    let assessment = if reads.is_empty() {
+        Assessment::untested(ENDED_BEFORE_FINAL_READS)
+    } else if !unread.is_empty() {
+        Assessment::untested(format!("{} not read in time", unread.join(", "))).required_if(is_required)
+    } else if (1..reads.len()).contains(&served.len()) {
+        let detail = format!("{}, all served by {}", counted(read, "read"), listed(served));
+        let title = "Every key was read at the end";
+        return BuiltIn::FinalReads.named(BuiltIn::FinalReads.id(), title, Assessment::counted(read, detail));
     } else {
-        (Outcome::Fail, format!("{} not read in time", unread.join(", ")))
+        Assessment::unrefuted(
+            served.len(),
+            |nodes| format!("{} on {}", counted(read, "read"), nodes.of("node")),
+            "the workload made no final reads",
+        )
     };
-    coverage(
-        "final-reads",
-        "Every key was read on every node at the end",
-        verdict,
-        detail,
-    )
+    BuiltIn::FinalReads.property(assessment)
 }
 
 /// Describes how much of a set each node returned at the end, which shows replicas that differ after a failover.
-pub(crate) fn set_sizes(events: &[Event]) -> Option<String> {
+pub(super) fn set_sizes(events: &[Event]) -> Option<String> {
     let is_final = |event: &&Event| matches!(event, Event::Phase(phase) if phase.phase == Phase::FinalReads);
     let begins = events.iter().find(is_final)?.seq();
     let operations = tribunal_history::operation::pair(events).ok()?;
@@ -210,77 +175,74 @@ pub(crate) fn set_sizes(events: &[Event]) -> Option<String> {
     (!set_sizes.is_empty()).then(|| format!("; elements: {}", each.join(", ")))
 }
 
-pub(crate) fn no_crash(seen: &Observations) -> Property {
+/// Returns the property that no node exited while the cluster handled this many requests.
+pub(super) fn no_crash(seen: &Observations, requests: u64) -> Property {
     let exits = seen.unexpected_exits.iter().unique().join(EXIT_SEPARATOR);
-    let (verdict, detail) = if !seen.started {
-        (Outcome::Vacuous, "the cluster never started".to_owned())
+    BuiltIn::NoCrash.property(if !seen.started {
+        Assessment::untested("the cluster never started")
     } else if exits.is_empty() {
-        (Outcome::Pass, "no unexpected crashes".to_owned())
+        Assessment::unrefuted(
+            requests,
+            |requests| format!("no unexpected crashes during {}", requests.of("operation")),
+            "no operation was sent",
+        )
     } else if !seen.harness_errors.is_empty() {
         // A full disk of this machine, for instance, affects Tribunal and the nodes alike.
-        (
-            Outcome::Unknown,
-            format!("{exits}; this is inconclusive, because Tribunal also had errors"),
-        )
+        Assessment::undecided(format!(
+            "{exits}; this is inconclusive, because Tribunal also had errors"
+        ))
     } else {
-        (Outcome::Fail, exits)
-    };
-    safety("no-crash", "No node crashes unexpectedly", verdict, detail)
+        Assessment::violated(exits)
+    })
 }
 
 /// Returns the property that no task panicked. A panic is a finding about the store, whatever became of its node; so is
 /// a task that outlives its node, which no real process has.
-pub(crate) fn no_panic(found: &[FaultyCode]) -> Property {
-    let (verdict, detail) = match found {
-        [] => (Outcome::Pass, "no panics".to_owned()),
+pub(super) fn no_panic(found: &[FaultyCode], requests: u64) -> Property {
+    BuiltIn::NoPanic.property(match found {
+        [] => Assessment::unrefuted(
+            requests,
+            |requests| format!("no panics during {}", requests.of("operation")),
+            "no operation was sent",
+        ),
         [first, rest @ ..] => {
             let more = match rest.len() {
                 0 => String::new(),
                 more => format!("; and {} more", grouped(more as u64)),
             };
-            (
-                Outcome::Fail,
-                format!("{}{more}; see panics.txt for backtraces", first.title),
-            )
+            Assessment::violated(format!("{}{more}; see panics.txt for backtraces", first.title))
         }
-    };
-    safety("no-panic", "No task of the store panics", verdict, detail)
+    })
 }
 
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
-pub(crate) fn clients(seen: &Observations) -> Property {
-    let (verdict, detail) = match seen.troubles.first_key_value() {
-        None => (Outcome::Pass, "every response was well formed".to_owned()),
-        Some(_) => (Outcome::Unknown, troubles(&seen.troubles)),
+pub(super) fn clients(seen: &Observations) -> Property {
+    let status = match seen.troubles.is_empty() {
+        true => Ok("every response was well formed".to_owned()),
+        false => Err(Assessment::undecided(troubles(&seen.troubles))),
     };
-    property(
-        "client",
-        "Clients follow the protocol",
-        PropertyClass::Harness,
-        verdict,
-        detail,
-    )
+    harness_status("client", "Clients follow the protocol", status)
 }
 
-pub(crate) fn harness(seen: &Observations, load: &MachineLoad) -> Property {
-    let (verdict, detail) = if seen.harness_errors.is_empty() {
-        (
-            Outcome::Pass,
-            format!(
-                "no errors; Tribunal itself was stalled for at most {} ms{}",
-                seen.stall_max.as_millis(),
-                load.pressure()
-                    .map_or_else(String::new, |share| format!("; CPU pressure {}", percent(share)))
-            ),
-        )
-    } else {
-        (Outcome::Error, seen.harness_errors.join("; "))
-    };
-    let title = match (seen.started, verdict) {
-        (false, Outcome::Error) => "Starting the cluster",
-        _ => "Test machine",
-    };
-    property("harness", title, PropertyClass::Harness, verdict, detail)
+pub(super) fn harness(seen: &Observations, load: &MachineLoad) -> Property {
+    if !seen.harness_errors.is_empty() {
+        let title = if seen.started {
+            "Test machine"
+        } else {
+            "Starting the cluster"
+        };
+        return harness_status("harness", title, Err(Assessment::error(seen.harness_errors.join("; "))));
+    }
+
+    let mut detail = format!(
+        "no errors; Tribunal itself was stalled for at most {} ms",
+        seen.stall_max.as_millis()
+    );
+    detail.extend(
+        load.pressure()
+            .map(|share| format!("; CPU pressure {}", percent(share))),
+    );
+    harness_status("harness", "Test machine", Ok(detail))
 }
 
 /// Lists violations of a protocol, each with its number of occurrences.
@@ -296,7 +258,6 @@ pub fn troubles(troubles: &BTreeMap<String, u64>) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use tribunal_history::NodeId;
     use tribunal_workload::Counts;
 
     use super::*;
@@ -311,10 +272,14 @@ mod tests {
                 unread: keys(unread),
                 counts: Counts::default(),
             };
-            final_reads(&Observations {
-                final_reads: Some(vec![reads]),
-                ..Observations::default()
-            })
+            final_reads(
+                &Observations {
+                    final_reads: Some(vec![reads]),
+                    ..Observations::default()
+                },
+                &[NodeId(1)][..read.len()],
+                true,
+            )
             .verdict
         };
         assert_eq!(verdict(&["k0"], &[]), Outcome::Pass);

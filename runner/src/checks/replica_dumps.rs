@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Outcome, Property};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Property};
 use tribunal_world_process::{Cluster, ToolRuntime};
 
 use crate::checks::agreement::grouped_by;
 use crate::support::{counted, grouped};
-use crate::verdict::safety;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Interval between polls of replicas that are still catching up.
 const LOOK: Duration = Duration::from_millis(200);
@@ -33,9 +33,10 @@ pub struct NodeDumps {
 pub use NodeDumps as Holdings;
 
 impl NodeDumps {
-    /// Waits until all nodes hold the same, for at most `bound`; none if the system has no such command.
+    /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
     pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
-        let deadline = Instant::now() + bound;
+        let mut deadline = Instant::now() + bound;
+        let mut fewest = usize::MAX;
         loop {
             let mut found = Self::default();
             for (node, lines) in cluster.holdings().await? {
@@ -43,6 +44,13 @@ impl NodeDumps {
                     Ok(lines) => drop(found.held.insert(node, lines.into_iter().collect())),
                     Err(why) => found.trouble = Some(format!("{node} did not return its data: {why}")),
                 }
+            }
+
+            // A replica that is still catching up has not diverged.
+            let disputed = found.disputed_items().len();
+            if found.trouble.is_none() && disputed < fewest {
+                fewest = disputed;
+                deadline = Instant::now() + bound;
             }
             if found.trouble.is_none() && found.held.values().all_equal() || Instant::now() > deadline {
                 return Some(found);
@@ -84,19 +92,16 @@ impl NodeDumps {
 
     /// Returns the property that the nodes hold the same.
     pub fn property(&self) -> Property {
-        let (verdict, detail) = match (&self.trouble, self.difference()) {
-            (Some(trouble), _) => (Outcome::Unknown, trouble.clone()),
-            (None, Some(difference)) => (Outcome::Fail, difference),
-            (None, None) if self.held.len() < 2 => (Outcome::Vacuous, "there is only one node".to_owned()),
-            (None, None) if self.held.values().all(BTreeSet::is_empty) => {
-                (Outcome::Vacuous, "no node printed any data".to_owned())
-            }
-            (None, None) => {
-                let lines = self.held.values().next().map_or(0, BTreeSet::len);
-                (Outcome::Pass, format!("{} on each node", counted(lines, "entry")))
-            }
-        };
-        safety("members-agree", "All replicas have the same data", verdict, detail)
+        BuiltIn::MembersAgree.property(match (&self.trouble, self.difference()) {
+            (Some(trouble), _) => Assessment::undecided(trouble),
+            (None, Some(difference)) => Assessment::violated(difference),
+            (None, None) if self.held.len() < 2 => Assessment::untested("there is only one node"),
+            (None, None) => Assessment::unrefuted(
+                self.held.values().next().map_or(0, BTreeSet::len),
+                |lines| format!("{} on each node", lines.of("entry")),
+                "no node printed any data",
+            ),
+        })
     }
 
     /// Returns the finding that the nodes differ at the end of the run.
@@ -133,6 +138,8 @@ impl NodeDumps {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::*;
 
     fn holdings(held: [&[&str]; 3]) -> NodeDumps {
@@ -180,5 +187,11 @@ mod tests {
             said.as_deref(),
             Some("; missing acknowledged elements: 0 on n1, 1 on n2, 2 on n3")
         );
+    }
+
+    #[test]
+    fn empty_replicas_are_no_witness() {
+        let cases = [holdings([&["1"]; 3]), holdings([&["1"], &[], &[]]), holdings([&[]; 3])];
+        BuiltIn::MembersAgree.assert_both_sides(cases.map(|dumps| dumps.property()));
     }
 }

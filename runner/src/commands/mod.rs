@@ -5,6 +5,7 @@ pub mod bench;
 pub mod campaigns;
 pub mod control;
 mod crash;
+pub mod demo;
 pub mod doctor;
 #[cfg(feature = "bundled")]
 pub mod explore;

@@ -1,17 +1,17 @@
 //! Runs one test, of whichever kind.
 
-use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use tribunal_env::{AsyncRuntime as _, Clock as _, Env as _};
 use tribunal_history::Report;
 
 use crate::backend::Test;
 use crate::backend::run::run_test;
 use crate::execution::{Progress, Quiet};
 use crate::output::RunError;
-use crate::support::threads::block_on;
+use crate::support::threads::{block_on, until_set};
 use crate::verdict::outcome::ExitPolicy;
 
 impl Test {
@@ -32,15 +32,16 @@ impl Test {
         }
     }
 
-    /// Runs the test to its end on the calling thread, without showing its progress.
-    pub(crate) fn run_quietly(&self) -> anyhow::Result<(Report, PathBuf)> {
+    /// Runs the test on the calling thread until it ends or `abort` is set, without showing its progress.
+    pub(crate) fn run_until(&self, abort: &Arc<AtomicBool>) -> anyhow::Result<(Report, PathBuf)> {
         let policy = ExitPolicy::default();
         #[cfg(feature = "bundled")]
         if self.has_virtual_time() {
-            let (report, dir, _) =
-                crate::backend::simulation::run::run_test(self, &policy, &Quiet, &false.into(), false)?;
+            let (report, dir, _) = crate::backend::simulation::run::run_test(self, &policy, &Quiet, abort, false)?;
             return Ok((report, dir));
         }
-        block_on(self.run_processes(&policy, &Quiet, Box::pin(std::future::pending())))
+
+        let abort = Arc::clone(abort);
+        block_on(self.run_processes(&policy, &Quiet, Box::pin(async move { until_set(&abort).await })))
     }
 }

@@ -8,9 +8,10 @@ use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
 use crate::backend::Test;
-use crate::checks::availability::WriteTimeline;
+use crate::checks::activity::Activity;
 use crate::checks::load::MachineLoad;
-use crate::checks::observations::CheckedHistory;
+use crate::checks::observations::Measurements;
+use crate::checks::run::{CheckedHistory, FinishedRun};
 use crate::config::CheckResult;
 use crate::verdict::outcome::ExitPolicy;
 pub use crate::verdict::*;
@@ -66,9 +67,16 @@ pub fn report(
     };
     let checked = CheckedHistory {
         events,
-        writes: WriteTimeline::of(events),
+        activity: Activity::of(events),
         counts: recorded.counts,
         results: vec![result],
     };
-    test.report(dir, schedule, checked, seen, &MachineLoad::default(), policy)
+    let finished = FinishedRun {
+        spec: &test.spec,
+        schedule,
+        seen,
+        measured: &Measurements::default(),
+        load: &MachineLoad::default(),
+    };
+    test.report(dir, finished, checked, policy)
 }

@@ -6,12 +6,7 @@ pub mod judge;
 pub mod plan;
 #[cfg(feature = "bundled")]
 mod runs;
+pub mod verdict;
 
 #[cfg(feature = "bundled")]
 pub use self::runs::{record, run, simulated};
-
-/// The items that have moved out of [`crate::verdict`].
-pub mod verdict {
-    pub use crate::checks::observations::{ENDED_BEFORE_FINAL_READS, FaultyCode, Observations, Observed, troubles};
-    pub use crate::support::{counted, grouped};
-}

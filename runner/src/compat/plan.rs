@@ -125,7 +125,7 @@ impl From<&Plan> for Test {
                 keep_data: plan.keep_data,
                 fail_fast: plan.fail_fast,
                 lie: plan.lie,
-                ..RunConfig::from_words(&[])
+                ..RunConfig::default()
             },
             seed: plan.seed,
             time_limit: plan.time_limit,
@@ -170,11 +170,7 @@ impl From<&Plan> for Test {
             requested: ExplicitRequests::default(),
             unavailable: Vec::new(),
         };
-        Self {
-            backend,
-            spec,
-            crash_points: None,
-        }
+        Self::of(backend, spec)
     }
 }
 

@@ -179,6 +179,10 @@ pub(crate) struct SystemTraits {
     /// The share of the operations that read, if it is not that of the workload.
     pub read_share: Option<f64>,
     pub leadership: Leadership,
+    /// True if clients move to the leader, so that the other nodes serve nothing.
+    pub routes_to_leader: bool,
+    /// True if such a system promises that any majority elects a leader.
+    pub promises_failover: bool,
     pub replica_comparison: ReplicaComparison,
     /// The disk that the nodes have unless they use Tribunal's file system.
     pub disk: DiskModel,
@@ -213,6 +217,8 @@ impl SystemTraits {
             guarantees: BTreeMap::new(),
             read_share: None,
             leadership: Leadership::Elected,
+            routes_to_leader: false,
+            promises_failover: false,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,
             may_hold_old_data: false,

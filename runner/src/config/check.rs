@@ -11,7 +11,7 @@ use tribunal_history::{
 };
 
 use crate::support::counted;
-use crate::verdict::{consistent, safety, sensitivity, severity};
+use crate::verdict::{Assessment, consistent, sensitivity, severity};
 
 /// A property of a recorded history. Its result is a row in the report, and a violation fails the test.
 pub trait Check: Send + Sync + 'static {
@@ -97,7 +97,7 @@ pub struct CheckResult {
 impl CheckResult {
     /// The property holds. `detail` says what was checked, with counts.
     pub fn pass(detail: impl Into<String>) -> Self {
-        Self::new(Outcome::Pass, detail.into())
+        Self::new(Assessment::vouched_for(detail))
     }
 
     /// The property is violated. `sentence` says what happened, and the report draws `operations` on a timeline.
@@ -119,7 +119,7 @@ impl CheckResult {
                 operation,
                 why: "the violation became certain with this operation".to_owned(),
             }));
-        let result = Self::new(Outcome::Fail, finding.sentence.clone());
+        let result = Self::new(Assessment::violated(&finding.sentence));
         Self {
             findings: vec![finding],
             ..result
@@ -128,17 +128,17 @@ impl CheckResult {
 
     /// The history has nothing that the property applies to, so the run tested too little.
     pub fn not_exercised(detail: impl Into<String>) -> Self {
-        Self::new(Outcome::Vacuous, detail.into())
+        Self::new(Assessment::untested(detail))
     }
 
     /// The check could not decide, for example within its time limit.
     pub fn inconclusive(detail: impl Into<String>) -> Self {
-        Self::new(Outcome::Unknown, detail.into())
+        Self::new(Assessment::undecided(detail))
     }
 
     /// The check itself failed, which is a harness error and says nothing about the store.
     pub fn error(detail: impl Into<String>) -> Self {
-        Self::new(Outcome::Error, detail.into())
+        Self::new(Assessment::error(detail))
     }
 
     /// Combines two results. The worse one decides the outcome, and the findings of both are kept.
@@ -152,10 +152,8 @@ impl CheckResult {
     }
 
     /// A result that says how much was tested, not whether the store is correct.
-    pub(crate) fn coverage(outcome: Outcome, detail: String) -> Self {
-        let mut result = Self::new(outcome, detail);
-        result.property.class = PropertyClass::Coverage;
-        result
+    pub(crate) fn coverage(assessment: Assessment) -> Self {
+        assessment.into_row("", "", PropertyClass::Coverage).into()
     }
 
     /// Sets the id and the title of the property.
@@ -172,9 +170,9 @@ impl CheckResult {
         self.property.verdict
     }
 
-    fn new(outcome: Outcome, detail: String) -> Self {
+    fn new(assessment: Assessment) -> Self {
         Self {
-            property: safety("", "", outcome, detail),
+            property: assessment.into_row("", "", PropertyClass::Safety),
             findings: Vec::new(),
             sensitivity: None,
             model: None,

@@ -221,6 +221,13 @@ impl RunSpec {
         self.clients.count + self.nodes_max() * 2
     }
 
+    /// Returns the time within which the followers must take over from a paused leader.
+    pub fn failover_bound(&self) -> Duration {
+        self.checks
+            .liveness_bound
+            .max(self.config.max_outage.unwrap_or_default())
+    }
+
     /// Returns what a kill does to unsynced writes in this run.
     pub fn disk(&self) -> DiskModel {
         self.system.disk.with_volatile_disks(self.cluster.has_volatile_disks)
@@ -244,7 +251,8 @@ impl RunSpec {
         context.key_rotation = self.system.key_rotation.clone();
         context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;
-        context.allows_stale_reads = self.checks.allows_stale_reads();
+        context.allows_stale_reads =
+            self.checks.allows_stale_reads() || self.config.write_once_keys && !self.system.has_virtual_time;
         if self.system.may_hold_old_data {
             context.key_prefix = format!("{}-{}/", self.record.started, self.seed);
         }

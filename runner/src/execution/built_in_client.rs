@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use tribunal_clients::BuiltInClient;
-use tribunal_history::{Outcome, Property, Report};
+use tribunal_history::{Property, Report};
 use tribunal_reports::SERVER_PROPERTY;
 use tribunal_reports::statements::{self, Statements};
 
@@ -16,7 +16,7 @@ use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::output::RunError;
 use crate::support::threads::lock;
-use crate::verdict::coverage;
+use crate::verdict::measurement;
 
 /// The built-in client of a run.
 pub(crate) struct ActiveClient {
@@ -66,6 +66,6 @@ impl ActiveClient {
             .extend(error.map(|error| format!("{:#}", anyhow::Error::from(error))));
         let setup = self.client.setup()?;
         let facts = Vec::from_iter([&setup.server].into_iter().chain(&setup.notes).map(String::as_str));
-        Some(coverage(SERVER_PROPERTY, "The server", Outcome::Pass, facts.join("; ")))
+        Some(measurement(SERVER_PROPERTY, "The server", facts.join("; ")))
     }
 }

@@ -11,7 +11,7 @@ pub(crate) mod timing;
 pub(crate) mod triggers;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tribunal_checker::Consistency;
 use tribunal_history::Schedule;
@@ -41,10 +41,17 @@ pub(crate) struct ActiveRun<'a> {
     pub crash_points: Option<&'a PointHistory>,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
+    /// Ends the faults and the workload when set. Unless `stop` is set too, the final reads still happen.
+    pub ends_workload: &'a Arc<AtomicBool>,
     pub progress: &'a dyn Progress,
 }
 
 impl ActiveRun<'_> {
+    /// Returns true if the run ends before its time.
+    pub fn is_cut_short(&self) -> bool {
+        self.stop.load(Ordering::SeqCst) || self.ends_workload.load(Ordering::SeqCst)
+    }
+
     /// Returns the model to check, as far as it is known; `None` for the strongest one.
     pub fn consistency(&self) -> Option<Consistency> {
         let own = self.spec.checks.options.consistency;
@@ -53,14 +60,7 @@ impl ActiveRun<'_> {
 
     /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
     pub fn refined_spec(&self) -> RunSpec {
-        let mut spec = self.spec.clone();
-        spec.checks.options.consistency = self.consistency();
-        if let Some(setup) = self.built_in.and_then(|active| active.client.setup()) {
-            for functions in spec.system.functions.values_mut() {
-                functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
-            }
-            spec.system.key_rotation = Some(Default::default());
-        }
-        spec
+        let setup = self.built_in.and_then(|active| active.client.setup());
+        setup.map_or_else(|| self.spec.clone(), |setup| self.spec.on_server(setup))
     }
 }

@@ -1,5 +1,7 @@
 //! The phases of a run on a started cluster, in any world: safety under faults, heal, liveness, final reads.
 
+mod followers;
+
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::num::NonZeroU32;
@@ -16,7 +18,7 @@ use tribunal_world::{TaskLost, World};
 use tribunal_world_process::Harness;
 
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
-use crate::checks::observations::Observations;
+use crate::checks::observations::{FollowerProbe, Observations};
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::{RunSpec, TimingBounds};
 use crate::execution::bursts::LoadControl;
@@ -40,6 +42,8 @@ pub(crate) struct Phases<'a, W> {
     pub recorder: &'a Recorder,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
+    /// Ends the faults and the workload when set. It is set soon after `stop`.
+    pub ends_workload: &'a Arc<AtomicBool>,
     pub progress: &'a dyn Progress,
     /// Pauses the clients; without it, the load is steady.
     pub load: Option<Arc<LoadControl>>,
@@ -52,27 +56,61 @@ impl<'a, W: World> Phases<'a, W> {
             world,
             recorder: run.recorder,
             stop: run.stop,
+            ends_workload: run.ends_workload,
             progress: run.progress,
             load: Some(Arc::new(LoadControl::new(run.spec, run.recorder))),
         }
     }
 
     /// Runs all phases, and adds to `seen` what they found beside the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) {
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbe> {
         let keys = self.safety(schedule, seen).await;
+
+        // After a violation, only the final reads remain. They tell a lost write from a stale read.
+        let followers = if self.has_workload_ended() {
+            None
+        } else {
+            self.liveness(seen).await
+        };
+        if !self.stopped() {
+            self.final_reads(keys, seen).await;
+        }
+        followers
+    }
+
+    /// Writes and reads through each node.
+    async fn liveness(&self, seen: &mut Observations) -> Option<FollowerProbe> {
+        if !self.spec.clients.workload.profile().checks_liveness {
+            return self.untested_followers();
+        }
+
+        self.progress.stage(Stage::Liveness);
+        self.begin(Phase::Liveness);
+        let bound = self.spec.checks.liveness_bound;
+        let is_routed = self.spec.system.routes_to_leader;
+        let ended = self.on_each_node(self.spec.clients.count, seen, move |mut state| async move {
+            let (worker, generator) = state.work();
+            let progress = tribunal_workload::liveness(worker, generator, bound).await;
+            (progress, is_routed.then_some(state))
+        });
+        let (progress, routed): (Vec<_>, Vec<_>) = ended.await.into_iter().unzip();
         if self.stopped() {
-            return;
+            return None;
         }
-        let (profile, bound) = (self.spec.clients.workload.profile(), self.spec.checks.liveness_bound);
-        if profile.checks_liveness {
-            self.progress.stage(Stage::Liveness);
-            self.begin(Phase::Liveness);
-            let progress = self.on_each_node(self.spec.clients.count, seen, move |mut state| async move {
-                let (worker, generator) = state.work();
-                tribunal_workload::liveness(worker, generator, bound).await
-            });
-            seen.progress = Some(progress.await).filter(|_| !self.stopped());
-        }
+
+        let has_recovered = progress.iter().all(|node| node.read_after.is_some());
+        seen.progress = Some(progress);
+        let routed = routed.into_iter().flatten().filter(|_| has_recovered);
+        self.probe_followers(routed.collect()).await.unwrap_or_else(|error| {
+            seen.harness_errors.push(format!("cannot test the followers: {error}"));
+            None
+        })
+    }
+
+    /// Reads each key through each node, and compares the replicas.
+    async fn final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
+        let profile = self.spec.clients.workload.profile();
+        let bound = self.spec.checks.liveness_bound;
         let clock = self.world.env().clock();
         let converging = self
             .spec
@@ -102,7 +140,7 @@ impl<'a, W: World> Phases<'a, W> {
         });
         let reads = reads.await;
         seen.final_reads = Some(reads);
-        if self.spec.system.replica_comparison == ReplicaComparison::Never {
+        if self.spec.system.replica_comparison == ReplicaComparison::Never || self.has_workload_ended() {
             return;
         }
         // There are no writes from here on.
@@ -177,9 +215,7 @@ impl<'a, W: World> Phases<'a, W> {
         let limit = extended.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
-            if let Some((_, is_over)) = &extended {
-                state.stop = Arc::clone(is_over);
-            }
+            state.stop = Arc::clone(extended.as_ref().map_or(self.ends_workload, |(_, is_over)| is_over));
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.work();
@@ -194,7 +230,7 @@ impl<'a, W: World> Phases<'a, W> {
         let env = self.world.env();
         let driven = match &extended {
             Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
-            None => tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.stop).await,
+            None => tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await,
         };
         let mut keys = BTreeSet::new();
         for report in join(tasks, seen).await {
@@ -227,12 +263,20 @@ impl<'a, W: World> Phases<'a, W> {
         let drive = async {
             let observer = RunObserver { recorder, progress };
             let mut timing = bounds.timing(&observer);
-            let driven = drive_with(env, target, recorder, (schedule, Some(&mut timing)), limit, self.stop).await;
+            let driven = drive_with(
+                env,
+                target,
+                recorder,
+                (schedule, Some(&mut timing)),
+                limit,
+                self.ends_workload,
+            )
+            .await;
             end.get_or_init(|| began + limit + timing.delay());
             driven
         };
         let stop_clients = async {
-            while !self.stopped() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
+            while !self.has_workload_ended() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
                 <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
             }
             is_over.store(true, Ordering::SeqCst);
@@ -252,6 +296,7 @@ impl<'a, W: World> Phases<'a, W> {
         if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
             && !self.stop.swap(true, Ordering::SeqCst)
         {
+            self.ends_workload.store(true, Ordering::SeqCst);
             let error = format!("the setup operation `{function}` did not succeed within {bound:?}");
             seen.harness_errors.push(error);
         }
@@ -262,13 +307,16 @@ impl<'a, W: World> Phases<'a, W> {
     /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
     fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
         let (members, recorder) = (self.members(ANSWER_WITHIN), self.recorder.clone());
-        let (over, stop) = (Arc::clone(over), Arc::clone(self.stop));
+        let over = Arc::clone(over);
+        let stop = Arc::clone(self.stop);
+        let ends_workload = Arc::clone(self.ends_workload);
         let ends = self.spec.config.fail_fast || self.spec.clients.workload.profile().isolates_divergence;
         self.world.spawn(self.spec.total_clients(), async move {
             let is_over = || over.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
             let agreement = members.watch::<W::Env>(|| recorder.elapsed(), is_over).await;
             if ends && agreement.difference.is_some() {
                 stop.store(true, Ordering::SeqCst);
+                ends_workload.store(true, Ordering::SeqCst);
             }
             agreement
         })
@@ -353,6 +401,10 @@ impl<'a, W: World> Phases<'a, W> {
     fn begin(&self, phase: Phase) {
         Harness::current().log(|| tracing::info!(?phase, "phase started"));
         self.recorder.phase(phase);
+    }
+
+    fn has_workload_ended(&self) -> bool {
+        self.stopped() || self.ends_workload.load(Ordering::SeqCst)
     }
 
     fn stopped(&self) -> bool {

@@ -215,6 +215,11 @@ impl Recorder {
         writes.any(|(node, began)| *began >= since && !except.contains(node))
     }
 
+    /// Returns true if this node has ever acknowledged a write.
+    pub(crate) fn has_acknowledged_on(&self, node: NodeId) -> bool {
+        self.lock().acknowledged.contains_key(&node)
+    }
+
     /// Returns true if a node has been started and is not ready yet.
     pub(crate) fn has_starting_node(&self) -> bool {
         !self.lock().starting.is_empty()

@@ -2,9 +2,9 @@
 //!
 //! Histories and flags keep n1, n2 and so on, so a text gets both names.
 
-use tribunal_history::{Outcome, PropertyClass, Report};
+use tribunal_history::Report;
 
-use crate::verdict::property;
+use crate::verdict::harness_status;
 
 /// Adds a legend, and the name of each node where a sentence first mentions it. `names` has those of n1, n2 and so on.
 pub(crate) fn add(report: &mut Report, names: &[String]) {
@@ -29,13 +29,9 @@ pub(crate) fn add(report: &mut Report, names: &[String]) {
         }
     }
     let legend: Vec<String> = renamed.iter().map(|(node, name)| format!("{node} = {name}")).collect();
-    report.properties.push(property(
-        "node-names",
-        "Nodes",
-        PropertyClass::Harness,
-        Outcome::Pass,
-        legend.join(", "),
-    ));
+    report
+        .properties
+        .push(harness_status("node-names", "Nodes", Ok(legend.join(", "))));
 }
 
 /// Inserts `name` after the first word `node`. Paths and values stay as they are, and so do later lines, which quote a

@@ -18,7 +18,7 @@ use crate::output::run_dir::RunDir;
 use crate::support::program::program;
 use crate::support::{counted, grouped};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::{consistent, coverage, sensitivity, tested, unseen};
+use crate::verdict::{caveat, consistent, sensitivity, tested, unseen};
 
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]
@@ -202,6 +202,6 @@ fn failure_of_run(history: &Path) -> Option<Property> {
         verdict.headline,
         program()
     );
-    let property = coverage("checks-of-the-run", "Other checks of the run", Outcome::Vacuous, detail);
+    let property = caveat("checks-of-the-run", "Other checks of the run", detail);
     (verdict.outcome == RunOutcome::Violation).then_some(property)
 }

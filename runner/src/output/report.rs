@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
-use tribunal_history::{Event, FaultKind, Finding, Property, Report, Sequence};
+use tribunal_history::{Event, FaultKind, Finding, Outcome, Property, Report, Sequence};
 
+use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::config::settings::CoverageFlags;
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::{STAMP, nanos};
 use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::untested::allow;
+use crate::verdict::{Assessment, BuiltIn};
 
 mod annotations;
 
@@ -86,6 +90,60 @@ impl ReportDraft {
     }
 }
 
+/// Creates the report of a run with this name. `commands` repeat it.
+pub(crate) fn of_run(
+    finished: FinishedRun<'_>,
+    checked: CheckedHistory<'_>,
+    name: String,
+    commands: Vec<String>,
+    policy: &ExitPolicy,
+) -> Report {
+    let FinishedRun { spec, seen, load, .. } = finished;
+    let end_ns = checked.events.last().map_or(0, Event::time_ns);
+    let run = RunSummary {
+        name,
+        seed: Some(spec.seed),
+        workload: spec.clients.workload.name().to_owned(),
+        system: spec.system.title.clone(),
+        nodes: usize::from(spec.cluster.nodes),
+        clients: spec.clients.count as usize,
+        defect: spec
+            .record
+            .flags
+            .get("defect")
+            .or_else(|| spec.record.flags.get("lie"))
+            .cloned(),
+        started: (!spec.system.has_virtual_time).then(|| spec.record.started.clone()),
+        duration_ns: end_ns,
+        disk: Some(spec.disk().description().to_owned()),
+    };
+
+    let draft = ReportDraft::new(run, checked.events, end_ns);
+    let results = finished.results(&checked, &draft.faults, &draft.leaders);
+    let draft = ReportDraft {
+        properties: results.properties,
+        findings: results.findings,
+        operations: checked.counts,
+        not_tried: results.not_tried,
+        commands,
+        interrupted: seen.interrupted,
+        ..draft
+    };
+
+    // The error of a failed start has its own note.
+    let verdict = draft.outcome();
+    let is_incomplete =
+        verdict == RunOutcome::InsufficientCoverage || verdict == RunOutcome::HarnessError && seen.started;
+    let mut headline = draft.headline(|| results.summary);
+    if let Some(overload) = load.overload().filter(|_| is_incomplete) {
+        headline += &format!(" · {overload}");
+    }
+
+    let mut report = draft.finish(policy, headline);
+    super::node_names::add(&mut report, &spec.system.node_names);
+    report
+}
+
 /// The result of a task that records no history, such as an exploration.
 #[derive(Clone, Debug)]
 #[must_use]
@@ -111,6 +169,24 @@ impl ReportWithoutHistory {
     /// Returns the worst outcome of the properties.
     pub fn outcome(&self) -> RunOutcome {
         outcome(&self.properties, self.interrupted)
+    }
+
+    /// Applies `--allow-untested`. Such a task has no faults, so all of its gaps count as `exercised`.
+    pub fn allow_untested(&mut self, flags: &CoverageFlags) {
+        if self.outcome() != RunOutcome::InsufficientCoverage {
+            return;
+        }
+
+        let first = |verdict| self.properties.iter().find(|property| property.verdict == verdict);
+        let gap = first(Outcome::Fail).or(first(Outcome::Vacuous));
+        let reason = gap.map_or("nothing was checked", |gap| &gap.detail);
+        let mut exercised = [BuiltIn::Exercised.property(Assessment::untested(reason).required())];
+        allow(&flags.allow_untested, &mut exercised);
+
+        for gap in self.properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
+            gap.verdict = exercised[0].verdict;
+        }
+        self.properties.extend(exercised);
     }
 
     /// Writes the report into a new run directory below `runs_dir`, and returns both. `command` repeats the task.

@@ -25,6 +25,7 @@ pub fn headline(
         }
         RunOutcome::InsufficientCoverage => {
             first(&|property| property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage)
+                .or_else(|| first(&|property| property.verdict == Outcome::Vacuous))
                 .map_or_else(String::new, |property| {
                     let cause = property.detail.split(" · all kinds: ").next().unwrap_or_default();
                     format!("not enough was tested · {cause}")

@@ -1,10 +1,10 @@
 //! Turns the checker's results into properties.
 
-use tribunal_checker::{Consistency, JudgeError, Judgement, leases, locks, watches};
+use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, leases, locks, watches};
 use tribunal_history::{Finding, Outcome, Property};
 use tribunal_reports::{grouped, plural};
 
-use super::{coverage, safety};
+use super::{Assessment, BuiltIn};
 
 /// Returns the consistency model that a specification is checked by if no other is requested.
 pub fn strongest(specification: &str) -> Consistency {
@@ -32,26 +32,34 @@ pub fn consistent(
     judgement: Result<Judgement, JudgeError>,
     findings: &mut Vec<Finding>,
 ) -> Property {
-    let (model, verdict, detail) = match judgement {
-        Ok(judgement) => {
-            let model = judgement.model();
-            findings.extend(judgement.findings);
-            let known = tribunal_checker::specifications()
-                .iter()
-                .find(|known| known.name == judgement.specification);
-            let service = SERVICES.into_iter().find(|(name, _)| judgement.specification == *name);
-            if let Some((name, title)) = known.and_then(|known| known.property()).or(service) {
-                return safety(name, title, judgement.outcome, judgement.detail);
-            }
-            (model, judgement.outcome, judgement.detail)
+    let judgement = match judgement {
+        Ok(judgement) => judgement,
+        Err(error) => {
+            let model = ConsistencyModel::from(model);
+            let error = Assessment::error(format!("the history could not be checked: {error}"));
+            return BuiltIn::Consistency.named(model.name(), model.title(), error);
         }
-        Err(error) => (
-            model.into(),
-            Outcome::Error,
-            format!("the history could not be checked: {error}"),
-        ),
     };
-    safety(model.name(), model.title(), verdict, detail)
+
+    let mut specifications = tribunal_checker::specifications().iter();
+    let known = specifications.find(|known| known.name == judgement.specification);
+    let service = SERVICES.into_iter().find(|(name, _)| judgement.specification == *name);
+    let model = judgement.model();
+    let (id, title) = known
+        .and_then(|known| known.property())
+        .or(service)
+        .unwrap_or((model.name(), model.title()));
+
+    // Each engine already reports a history in which nothing was observed as vacuous.
+    let succeeded = judgement
+        .operations
+        .saturating_sub(judgement.indeterminate + judgement.failed);
+    findings.extend(judgement.findings);
+    BuiltIn::Consistency.named(
+        id,
+        title,
+        Assessment::adopted(judgement.outcome, succeeded.max(judgement.reads), judgement.detail),
+    )
 }
 
 /// Returns what the headline adds for a valid history in which no operation observed anything.
@@ -64,18 +72,15 @@ pub fn unseen(judgement: Option<&Judgement>) -> &'static str {
 
 /// Returns the property that enough operations succeeded for the run to count as a test.
 pub fn tested(ok: u64, ok_min: u64) -> Property {
-    let verdict = match ok >= ok_min {
-        true => Outcome::Pass,
-        false => Outcome::Fail,
+    let sentence = |operations| format!("{operations} succeeded (minimum {})", grouped(ok_min));
+    let assessment = if (1..ok_min).contains(&ok) {
+        Assessment::untested(format!("only {}", sentence(plural(ok, "operation"))))
+    } else {
+        Assessment::unrefuted(
+            ok,
+            |ok| sentence(ok.of("operation")),
+            "no operation succeeded, so nothing was tested",
+        )
     };
-    let detail = match ok {
-        0 => "no operation succeeded, so nothing was tested".to_owned(),
-        _ => format!(
-            "{}{} succeeded (minimum {})",
-            if ok < ok_min { "only " } else { "" },
-            plural(ok, "operation"),
-            grouped(ok_min)
-        ),
-    };
-    coverage("enough-operations", "Enough operations", verdict, detail)
+    BuiltIn::EnoughOperations.property(assessment.required_if(ok_min > 0))
 }

@@ -1,37 +1,20 @@
 //! Properties, and the outcome that follows from them. Nothing here does any I/O.
 
-pub(crate) mod aspect;
+mod assessment;
+mod built_in;
 pub(crate) mod headline;
 mod judgement;
 pub mod outcome;
 pub mod sensitivity;
+pub(crate) mod untested;
 
-use tribunal_history::{Outcome, Property, PropertyClass};
+use tribunal_history::Outcome;
 
+pub(crate) use self::assessment::{Assessment, caveat, harness_status, measurement};
+pub(crate) use self::built_in::BuiltIn;
 pub use self::headline::headline;
 pub use self::judgement::{consistent, strongest, tested, unseen};
 pub use crate::compat::verdict::*;
-
-/// Creates a property.
-pub fn property(id: &str, title: &str, class: PropertyClass, verdict: Outcome, detail: String) -> Property {
-    Property {
-        id: id.to_owned(),
-        title: title.to_owned(),
-        class,
-        verdict,
-        detail,
-    }
-}
-
-/// Creates a safety property.
-pub fn safety(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
-    property(id, title, PropertyClass::Safety, verdict, detail)
-}
-
-/// Creates a coverage property.
-pub fn coverage(id: &str, title: &str, verdict: Outcome, detail: String) -> Property {
-    property(id, title, PropertyClass::Coverage, verdict, detail)
-}
 
 /// Returns the rank of an outcome in a report: the worst comes first.
 pub fn severity(outcome: Outcome) -> u8 {

@@ -1,7 +1,7 @@
 //! Reduces the properties of a run to one outcome and one exit code.
 //!
 //! A violation always wins, then a harness error, an interruption, too little coverage, and an exhausted budget.
-//! An unknown verdict is never a pass.
+//! A pass is not what remains: at least one promise of the store must hold, with a witness.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -9,6 +9,8 @@ use std::str::FromStr;
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, Property, PropertyClass};
+
+use super::{Assessment, BuiltIn};
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
 pub fn exit_code(outcome: RunOutcome) -> u8 {
@@ -25,25 +27,66 @@ pub fn exit_code(outcome: RunOutcome) -> u8 {
 /// Exit code for a usage error or malformed input (`EX_USAGE` of sysexits).
 pub const EXIT_USAGE: u8 = 64;
 
-/// Returns the worst outcome of the properties.
+/// Returns the outcome of a command with these properties. No other code creates a pass.
 pub fn outcome(properties: &[Property], interrupted: bool) -> RunOutcome {
-    let any = |wanted: &dyn Fn(&Property) -> bool| properties.iter().any(wanted);
-    let is_of_system = |class| matches!(class, PropertyClass::Safety | PropertyClass::Liveness);
-    if any(&|property| property.verdict == Outcome::Fail && is_of_system(property.class)) {
-        RunOutcome::Violation
-    } else if any(&|property| {
-        property.verdict == Outcome::Error
-            || property.verdict == Outcome::Fail && property.class == PropertyClass::Harness
-    }) {
-        RunOutcome::HarnessError
-    } else if interrupted {
-        RunOutcome::Interrupted
-    } else if any(&|property| property.verdict == Outcome::Fail) {
-        RunOutcome::InsufficientCoverage
-    } else if any(&|property| property.verdict == Outcome::Unknown) {
-        RunOutcome::Inconclusive
-    } else {
-        RunOutcome::Pass
+    let outcomes = properties.iter().filter_map(contribution);
+    combine(outcomes.chain(interrupted.then_some(RunOutcome::Interrupted)))
+}
+
+/// Returns the outcome that a property would give on its own, or `None` if it neither earns nor prevents a pass.
+fn contribution(property: &Property) -> Option<RunOutcome> {
+    use PropertyClass::{Coverage, Harness, Liveness, Safety};
+    Some(match (property.class, property.verdict) {
+        (Safety | Liveness, Outcome::Fail) => RunOutcome::Violation,
+        (Harness, Outcome::Fail) | (_, Outcome::Error) => RunOutcome::HarnessError,
+        (Coverage, Outcome::Fail) => RunOutcome::InsufficientCoverage,
+        (_, Outcome::Unknown) => RunOutcome::Inconclusive,
+        (Safety | Liveness, Outcome::Pass) => RunOutcome::Pass,
+        // The missing witness of the main property was accepted.
+        (_, Outcome::Vacuous) if BuiltIn::Exercised.is(property) => RunOutcome::Pass,
+        (_, Outcome::Pass | Outcome::Vacuous) => return None,
+    })
+}
+
+/// Returns the outcome of several tests, each of which has to pass. Without any, nothing was tested.
+pub fn combine(outcomes: impl IntoIterator<Item = RunOutcome>) -> RunOutcome {
+    let worst = outcomes.into_iter().max_by_key(|outcome| match outcome {
+        RunOutcome::Pass => 0,
+        RunOutcome::Inconclusive => 1,
+        RunOutcome::InsufficientCoverage => 2,
+        RunOutcome::Interrupted => 3,
+        RunOutcome::HarnessError => 4,
+        RunOutcome::Violation => 5,
+    });
+    worst.unwrap_or(RunOutcome::InsufficientCoverage)
+}
+
+/// Returns the outcome of a check that has only counts. `observations` could have shown a violation.
+pub fn of_counts(observations: u64, violations: usize, undecided: usize) -> RunOutcome {
+    let assessment = match (violations, undecided) {
+        (1.., _) => Assessment::violated(""),
+        (0, 1..) => Assessment::undecided(""),
+        (0, 0) => Assessment::counted(observations, String::new()),
+    };
+    outcome(&[BuiltIn::Consistency.property(assessment)], false)
+}
+
+/// Adds the properties of a test to those of its repetitions. One violation decides, and so does one witness.
+pub(crate) fn add_up(sum: &mut Vec<Property>, properties: &[Property]) {
+    let rank = |property: &Property| match property.verdict {
+        Outcome::Pass if property.class == PropertyClass::Coverage => 5,
+        Outcome::Vacuous => 0,
+        Outcome::Pass => 1,
+        Outcome::Unknown => 2,
+        Outcome::Error => 3,
+        Outcome::Fail => 4,
+    };
+    for property in properties {
+        match sum.iter_mut().find(|known| known.id == property.id) {
+            Some(known) if rank(property) > rank(known) => *known = property.clone(),
+            Some(_) => {}
+            None => sum.push(property.clone()),
+        }
     }
 }
 
@@ -174,10 +217,48 @@ mod tests {
         assert_eq!(outcome(&all[..2], true), RunOutcome::Interrupted);
         assert_eq!(outcome(&all[..2], false), RunOutcome::InsufficientCoverage);
         assert_eq!(outcome(&all[1..2], false), RunOutcome::Inconclusive);
+    }
+
+    #[test]
+    fn pass_needs_a_promise_with_a_witness() {
+        let no_crash = |observations| BuiltIn::NoCrash.property(Assessment::counted(observations, String::new()));
+        let mut properties = vec![
+            property(PropertyClass::Coverage, Outcome::Pass),
+            property(PropertyClass::Harness, Outcome::Pass),
+            no_crash(0),
+        ];
+        assert_eq!(outcome(&[], false), RunOutcome::InsufficientCoverage);
+        assert_eq!(outcome(&properties, false), RunOutcome::InsufficientCoverage);
+
+        properties.push(no_crash(1));
+        assert_eq!(outcome(&properties, false), RunOutcome::Pass);
         assert_eq!(
-            outcome(&[property(PropertyClass::Safety, Outcome::Vacuous)], false),
-            RunOutcome::Pass
+            [
+                of_counts(1, 0, 0),
+                of_counts(1, 1, 1),
+                of_counts(1, 0, 1),
+                of_counts(0, 0, 0)
+            ]
+            .map(exit_code),
+            [0, 1, 2, 3]
         );
+    }
+
+    #[test]
+    fn witnesses_add_up_and_never_outweigh_a_violation() {
+        let triggers = |count| BuiltIn::Triggers.property(Assessment::counted(count, String::new()).required());
+        let promise = |verdict| property(PropertyClass::Safety, verdict);
+        let mut sum = Vec::new();
+        for (test, expected) in [
+            ([triggers(0), promise(Outcome::Pass)], 3),
+            ([triggers(2), promise(Outcome::Pass)], 0),
+            ([triggers(0), promise(Outcome::Vacuous)], 0),
+            ([triggers(1), promise(Outcome::Fail)], 1),
+            ([triggers(1), promise(Outcome::Pass)], 1),
+        ] {
+            add_up(&mut sum, &test);
+            assert_eq!(exit_code(outcome(&sum, false)), expected, "{sum:?}");
+        }
     }
 
     #[test]

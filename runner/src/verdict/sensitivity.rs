@@ -8,7 +8,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome, Property};
 
 use crate::support::{counted, grouped};
-use crate::verdict::coverage;
+use crate::verdict::{caveat, measurement};
 
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;
@@ -58,21 +58,16 @@ fn of(found: &Sensitivity) -> Property {
         .filter(|caught| (caught.caught + caught.undecided) * NOTICED_MIN < caught.tried)
         .map(|caught| caught.mutation.title())
         .collect();
-    let verdict = match unseen.is_empty() && tried().next().is_some() {
-        true => Outcome::Pass,
-        false => Outcome::Vacuous,
+    let row = match unseen.is_empty() && tried().next().is_some() {
+        true => measurement,
+        false => caveat,
     };
     let what = match unseen.len() {
         0 => String::new(),
         all if all == tried().count() => "this history is unlikely to reveal a violation; ".to_owned(),
         _ => format!("this history is unlikely to reveal {}; ", unseen.join(" or ")),
     };
-    coverage(
-        "sensitivity",
-        "Sensitivity of the check",
-        verdict,
-        what + &detail(found),
-    )
+    row("sensitivity", "Sensitivity of the check", what + &detail(found))
 }
 
 fn detail(found: &Sensitivity) -> String {

@@ -8,14 +8,15 @@ use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary};
 use tribunal_history::{Record as _, RecordError};
 use tribunal_reports::campaign as pages;
+use tribunal_runner::campaigns::folder::FolderError;
+use tribunal_runner::campaigns::summary::{Comparison, today};
+use tribunal_runner::campaigns::{Earlier, Results, Reuse};
+use tribunal_runner::outcome::{ExitPolicy, FailOn};
+use tribunal_runner::run_dir::RunDir;
+use tribunal_runner::settings::CoverageFlags;
 
 use crate::cli::exit::{Exit, Fatal, usage};
 use crate::cli::{output, terminal};
-use tribunal_runner::campaigns::Results;
-use tribunal_runner::campaigns::folder::FolderError;
-use tribunal_runner::campaigns::summary::Comparison;
-use tribunal_runner::outcome::{ExitPolicy, FailOn};
-use tribunal_runner::run_dir::RunDir;
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
@@ -25,14 +26,19 @@ pub struct FinishArgs {
     runs_dir: PathBuf,
     #[command(flatten)]
     results: ResultArgs,
+    #[command(flatten)]
+    coverage: CoverageFlags,
 }
 
 /// The flags for results that `tribunal run` does not have.
 #[derive(Clone, Debug, Args)]
 pub struct ResultArgs {
-    /// Directory for the results; pass that of an interrupted campaign to resume it [default: a new one in --runs-dir]
+    /// Directory for the results; interrupted work in it is resumed, and finished work is done again [default: a new one in --runs-dir]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Keep the results in --out and only add to them, even if they are complete or the system has changed
+    #[arg(long, requires = "out")]
+    resume: bool,
     /// Results of an earlier campaign; failures that it had are reported as known
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
@@ -60,11 +66,26 @@ impl ResultArgs {
 
 impl FinishArgs {
     pub fn new(results: ResultArgs, runs_dir: PathBuf) -> Self {
-        Self { runs_dir, results }
+        Self {
+            runs_dir,
+            results,
+            coverage: CoverageFlags::default(),
+        }
     }
 
-    /// Opens the directory for the results of this campaign.
-    pub fn open(&self, plan: CampaignPlan) -> Result<Results, Fatal> {
+    pub fn out(&self) -> Option<&Path> {
+        self.results.out()
+    }
+
+    /// Opens the directory for the results. `system` is the fingerprint of what is tested.
+    pub fn open(
+        &self,
+        plan: CampaignPlan,
+        system: Option<String>,
+        reuse: Reuse,
+        baseline: Option<&CampaignSummary>,
+    ) -> Result<(Results, Earlier), Fatal> {
+        let reuse = if self.results.resume { Reuse::Everything } else { reuse };
         let path = match &self.results.out {
             Some(out) => out.clone(),
             None => RunDir::create(&self.runs_dir, &plan.name, &plan.started, plan.block)?
@@ -72,10 +93,36 @@ impl FinishArgs {
                 .to_owned(),
         };
         // A directory with other contents is a usage error, one that cannot be written is not.
-        Results::open(&path, plan).map_err(|error| match error {
+        let (mut results, earlier) = Results::start(&path, plan, system, reuse).map_err(|error| match error {
             FolderError::System { .. } => error.into(),
             _ => usage(error),
-        })
+        })?;
+        match &earlier {
+            Earlier::Finished => {
+                say!("this shard has already finished, and its system is unchanged; nothing was run again")
+            }
+            Earlier::SetAside {
+                path,
+                has_system_changed,
+            } => {
+                let reason = if *has_system_changed {
+                    "the system has changed; "
+                } else {
+                    ""
+                };
+                status!(
+                    "{reason}starting again, and keeping the earlier results in {}",
+                    path.display()
+                );
+            }
+            _ => {}
+        }
+
+        results.allow_untested(&self.coverage);
+        if let Some(baseline) = baseline.filter(|_| self.results.only_new) {
+            results.tolerate(baseline.clone());
+        }
+        Ok((results, earlier))
     }
 
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
@@ -107,7 +154,7 @@ impl FinishArgs {
         let comparison = Comparison {
             baseline,
             only_new: self.results.only_new,
-            today: &jiff::Timestamp::now().strftime("%Y-%m-%d").to_string(),
+            today: &today(),
             policy: &ExitPolicy {
                 fail_on: self.results.fail_on.iter().copied().collect(),
                 expect_fail: false,

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+pub(super) use finish::FinishArgs;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_history::report::RunOutcome;
-use tribunal_reports::shell_word;
-use tribunal_reports::{plural, visible};
-use tribunal_runner::campaigns::{Campaign, folder};
+use tribunal_reports::{plural, shell_word, visible};
+use tribunal_runner::campaigns::{Campaign, Earlier, Reuse, folder};
 use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
@@ -21,8 +21,6 @@ use super::exit::{Exit, usage};
 use super::progress::ManyRuns;
 use super::values::positive_duration;
 use super::{ignored, interrupt};
-
-pub(super) use finish::FinishArgs;
 
 /// Flags of `tribunal campaign`.
 #[derive(Clone, Debug, Args)]
@@ -60,6 +58,10 @@ fn shard(text: &str) -> Result<Shard, String> {
     parts.ok_or_else(|| "expected I/N with I from 1 to N, such as 1/3".to_owned())
 }
 
+fn reuse(shard: Option<Shard>) -> Reuse {
+    shard.map_or(Reuse::Unfinished, |_| Reuse::SameSystem)
+}
+
 /// Runs `tribunal campaign`.
 pub fn run(args: CampaignArgs) -> Exit {
     let mut campaign = Campaign::load(&args.file, args.block, args.shard.unwrap_or(Shard::WHOLE)).map_err(usage)?;
@@ -73,7 +75,16 @@ pub fn run(args: CampaignArgs) -> Exit {
         return Ok(0);
     }
 
-    let mut results = args.finish.open(plan.clone())?;
+    let (mut results, earlier) = args.finish.open(
+        plan.clone(),
+        Some(campaign.fingerprint()),
+        reuse(args.shard),
+        baseline.as_ref(),
+    )?;
+    if earlier == Earlier::Finished {
+        return args.finish.finish(&results, baseline.as_ref(), false);
+    }
+
     let (pending, path) = (results.pending().len(), results.path().display().to_string());
     let resumed = match results.finished() {
         0 => String::new(),

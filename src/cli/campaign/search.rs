@@ -7,13 +7,14 @@ use clap::Args;
 use tribunal_history::campaign::Shard;
 use tribunal_reports::visible;
 use tribunal_runner::RunConfig;
+use tribunal_runner::campaigns::Earlier;
 use tribunal_runner::program::program;
 use tribunal_runner::search::{Search, SearchEvent};
 use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
 
 use super::finish::{FinishArgs, ResultArgs};
-use super::{shard, with_out};
+use super::{reuse, shard, with_out};
 use crate::cli::exit::{Exit, usage};
 use crate::cli::progress::ManyRuns;
 use crate::cli::values::positive_duration;
@@ -27,10 +28,10 @@ const LISTED: usize = 30;
 #[command(
     mut_arg("workload", |arg| arg.help("Workloads to draw from, separated by commas [default: all that the system supports]").long_help(None)),
     mut_arg("nemesis", |arg| arg.help("Faults to draw from; see `tribunal list faults` [default: all that the system claims to tolerate]").long_help(None)),
-    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 20s, and more if the system starts slowly]")),
+    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 32s, and more if the system starts slowly]")),
     mut_arg("disk", |arg| arg.help("Whether killing a node loses its unsynced writes: `volatile` or `real` [default: both]")),
     mut_arg("seed", |arg| arg.help("Seed from which the tests are drawn; all shards need the same one [default: random]")),
-    mut_arg("fail_fast", |arg| arg.help("End the search at the first violation")),
+    mut_arg("fail_fast", |arg| arg.help("End the search at the first violation that is not accepted")),
     mut_arg("name", |arg| arg.hide(true)),
     mut_arg("no_sensitivity", |arg| arg.hide(true))
 )]
@@ -70,7 +71,16 @@ pub fn run(args: SearchArgs) -> Exit {
     }
     let finish = FinishArgs::new(args.results, search.runs_dir().to_owned());
     let baseline = finish.baseline().map_err(usage)?;
-    let mut results = finish.open(search.plan().clone())?;
+    let (mut results, earlier) = finish.open(
+        search.plan().clone(),
+        Some(search.fingerprint()),
+        reuse(args.shard),
+        baseline.as_ref(),
+    )?;
+    if earlier == Earlier::Finished {
+        return finish.finish(&results, baseline.as_ref(), false);
+    }
+
     let path = results.path().display().to_string();
     let (budget, seed) = (humantime::format_duration(args.budget), search.plan().block);
     status!("searching for {budget} with seed {seed}; results go to {path}");

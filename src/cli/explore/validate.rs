@@ -7,10 +7,10 @@ use clap::Args;
 use itertools::Itertools as _;
 use tribunal_reports::shell_word;
 use tribunal_runner::explore::Validation;
+use tribunal_runner::settings::SimulationFlags;
 use tribunal_runner::threads::cores;
 
 use crate::cli::bare::ReportArgs;
-use crate::cli::simulate::ForwardedFlags;
 use crate::cli::values::{Seeds, seeds};
 use crate::cli::{ignored, interrupt};
 
@@ -24,7 +24,7 @@ pub struct ValidateArgs {
     #[arg(long, value_parser = seeds, value_name = "A..B")]
     seeds: Option<Seeds>,
     #[command(flatten)]
-    passed: ForwardedFlags,
+    settings: SimulationFlags,
     /// Number of concurrent simulations [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
@@ -47,16 +47,18 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     let validation = Validation::new(&interrupted, &print);
     let arguments = if let Some(Seeds { first, last }) = args.seeds {
         // The seeds report invalid flags themselves.
-        ignored::warn(&args.passed.check().unwrap_or_default());
+        ignored::warn(&crate::cli::simulate::check(&args.settings).unwrap_or_default());
         let threads = args.threads.map_or_else(cores, usize::from);
-        validation.seeds(&args.passed.run()?, first..=last, threads)?;
-        format!("--seeds {first}..{last} {}", args.passed.words().join(" "))
-    } else if args.passed.is_any() {
+        validation.seeds(&args.settings, first..=last, threads)?;
+        [vec![format!("--seeds {first}..{last}")], args.settings.words()]
+            .concat()
+            .join(" ")
+    } else if !args.settings.words().is_empty() {
         bail!("simulation flags require --seeds; a run directory has its own settings");
     } else {
         validation.directories(&args.runs)?;
         args.runs.iter().map(|dir| shell_word(&dir.to_string_lossy())).join(" ")
     };
-    let report = validation.report(args.passed.defect());
+    let report = validation.report(args.settings.defect().as_deref());
     args.report.finish(report, &format!("explore validate {arguments}"))
 }

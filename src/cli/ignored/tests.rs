@@ -8,13 +8,16 @@ use crate::cli::help;
 const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("init", "lang from from-compose services port embedded with"),
     ("run", "from repeat fail-on expect-fail open json"),
-    ("search", "budget jobs shard list out baseline only-new fail-on"),
+    ("search", "budget jobs shard list out resume baseline only-new fail-on"),
     ("crash-test", "expect-fail open json"),
     ("report", "open all"),
     ("rerun", "trust system repeat dry-run"),
     ("shrink", "trust system budget"),
-    ("campaign", "block shard budget jobs list out baseline only-new fail-on"),
-    ("merge", "out baseline only-new fail-on json"),
+    (
+        "campaign",
+        "block shard budget jobs list out resume baseline only-new fail-on",
+    ),
+    ("merge", "out resume baseline only-new fail-on json"),
     (
         "check",
         "model mapping initial no-sensitivity follow export out key after",
@@ -134,8 +137,8 @@ fn every_flag_has_a_rule_or_is_always_applied() {
         let flags = flags_of(&command);
         assert!(listed.is_subset(&flags), "`{name}` lacks {:?}", &listed - &flags);
 
-        // It says where runs are, even to a command that ends up needing none.
-        listed.insert("runs-dir");
+        // These apply even to a command that ends up needing no directory, and having no gap.
+        listed.extend(["runs-dir", "allow-untested"]);
         let mut unlisted = &flags - &listed;
         if WITH_RUN_FLAGS.contains(&name.as_str()) {
             unlisted = &unlisted - &flags_of(&run);

@@ -1,12 +1,11 @@
 //! `tribunal run --isolation all`: runs each isolation level, and prints the table of their anomalies.
 
-use tribunal_history::report::RunOutcome;
 use tribunal_reports::isolation::IsolationTable;
+use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
 use tribunal_runner::outcome::ExitPolicy;
 
 use super::announced;
-use super::tally::OutcomeCounts;
 use crate::cli::exit::Exit;
 use crate::cli::{results, terminal};
 
@@ -15,17 +14,18 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     for reason in &levels.skipped {
         say!("warning: leaving out a level: {reason}");
     }
-    let (mut table, mut tally) = (IsolationTable::default(), OutcomeCounts::default());
-    for test in &levels.tests {
+    let mut table = IsolationTable::default();
+    let totals = in_turn(&levels.tests, StopRule::Never, |&test, _| {
         let (report, dir) = announced(test.clone(), policy, None)?;
-        let outcome = report.verdict.outcome;
-        status!("{}  {}", terminal::verdict(outcome), report.verdict.headline);
-        tally.count(outcome, policy.code(outcome));
+        status!(
+            "{}  {}",
+            terminal::verdict(report.verdict.outcome),
+            report.verdict.headline
+        );
         table.levels.push(test.isolation_result(&report, &dir)?);
-        if outcome == RunOutcome::Interrupted {
-            break;
-        }
-    }
+        anyhow::Ok(report.verdict.outcome)
+    })?;
+
     let page = levels.tests[0]
         .write_isolation_page(&table)
         .map_err(anyhow::Error::from)?;
@@ -33,10 +33,14 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);
     } else {
         detail!("\n{}\n", table.text());
-        terminal::closing(&format!("report: {}\n{}", page.display(), tally.verdict()));
+        terminal::closing(&format!(
+            "report: {}\n{}  {totals}",
+            page.display(),
+            terminal::verdict(totals.outcome())
+        ));
     }
     if open {
         results::open(&page);
     }
-    Ok(tally.code)
+    Ok(policy.code(totals.outcome()))
 }

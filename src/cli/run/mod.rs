@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
+use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
-use self::tally::OutcomeCounts;
 use super::exit::{Exit, usage};
 use super::{ignored, interrupt, print_error, progress, results, terminal};
 
 mod isolation;
-mod tally;
+
+pub(super) use tribunal_runner::settings::draw_seed;
 
 pub(super) use super::interrupt::interrupted;
-pub(super) use tribunal_runner::settings::draw_seed;
 
 /// Headings of the groups of flags in the help.
 const VERDICT: &str = "Verdict";
@@ -76,8 +76,11 @@ pub fn run(args: RunCommand) -> Exit {
         ignored::warn(&args.settings.ignored_by(&levels.tests[0]));
         return isolation::run(&levels, &policy, args.json, args.open);
     }
-    let (mut tally, mut to_open) = (OutcomeCounts::default(), args.open);
-    for round in 1..=args.repeat {
+    let mut to_open = args.open;
+    let totals = in_turn(1..=args.repeat, StopRule::Never, |&round, totals| {
+        if round > 1 {
+            status!("{totals}; starting run {round} of {}", args.repeat);
+        }
         let test = settings.test(&Registry::default()).map_err(usage)?;
         if round == 1 {
             // The settings from a run directory include defaults, so only those of this command line count.
@@ -98,26 +101,23 @@ pub fn run(args: RunCommand) -> Exit {
                     to_open = false;
                 }
                 results::print(&report, &dir, args.json);
-                tally.count(outcome, policy.code(outcome));
-                if outcome == RunOutcome::Interrupted {
-                    break;
-                }
+                Ok(outcome)
             }
             Err(error) => {
                 print_error(&error);
-                tally.count(RunOutcome::HarnessError, policy.code(RunOutcome::HarnessError));
+                Ok(RunOutcome::HarnessError)
             }
         }
-        if round < args.repeat {
-            status!("{}; starting run {} of {}", tally.sentence(), round + 1, args.repeat);
-        }
-    }
+    })?;
+
+    let outcome = totals.outcome_of_repetitions();
+    let verdict = format!("{}  {totals}", terminal::verdict(outcome));
     match (args.repeat > 1, args.json) {
         (false, _) => {}
-        (true, false) => terminal::closing(&tally.verdict()),
-        (true, true) => status!("{}", tally.verdict()),
+        (true, false) => terminal::closing(&verdict),
+        (true, true) => status!("{verdict}"),
     }
-    Ok(tally.code)
+    Ok(policy.code(outcome))
 }
 
 /// Like [`with_progress`], but first prints the seed and the command, so that even a run that hangs can be repeated.

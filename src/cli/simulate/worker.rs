@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::Args;
 use tribunal_history::Record as _;
+use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::{run_seed, run_seed_with_old_copies};
 
-use super::ForwardedFlags;
 use crate::cli::exit::{Exit, usage};
 use crate::cli::interrupt;
 
@@ -19,7 +19,9 @@ pub struct WorkerArgs {
     #[arg(long, value_name = "DIR")]
     write: Option<PathBuf>,
     #[command(flatten)]
-    passed: ForwardedFlags,
+    settings: SimulationFlags,
+    #[command(flatten)]
+    coverage: CoverageFlags,
     /// Replace the data directories with older copies
     #[arg(long)]
     old_copies: bool,
@@ -35,14 +37,14 @@ pub fn run(args: WorkerArgs) -> Exit {
 }
 
 fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
-    let run = args.passed.run()?;
+    let run = args.settings.allowing(&args.coverage);
     // Ctrl-C reaches the whole process group, but the sweep decides when its jobs end.
     let interrupted = interrupt::flag()?;
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
         let outcome = match args.old_copies {
-            true => run_seed_with_old_copies(seed, args.passed.defect())?,
+            true => run_seed_with_old_copies(seed, args.settings.defect().as_deref())?,
             false => run_seed(&run, seed, args.write.as_deref(), &interrupted)?,
         };
         let mut out = std::io::stdout().lock();

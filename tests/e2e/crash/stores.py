@@ -250,6 +250,20 @@ class LongFirstStart(Store):
             sync("log")
 
 
+class ForgetsOnce(Store):
+    """Loses everything in one recovery of the whole test, as a race would."""
+
+    def recover(self) -> list[int]:
+        elements = super().recover()
+        if BUG and len(elements) > 3:
+            try:
+                os.mkdir(os.path.join(os.path.dirname(__file__), "forgotten"))
+            except FileExistsError:
+                return elements
+            return []
+        return elements
+
+
 class Hang(Store):
     """Waits for the rest of a record that is not intact."""
 

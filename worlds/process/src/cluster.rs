@@ -26,6 +26,7 @@ mod commanded;
 mod commands;
 mod crash_cause;
 mod damage;
+mod data_files;
 mod disks;
 mod halts;
 mod launcher;

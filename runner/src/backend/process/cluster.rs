@@ -20,7 +20,7 @@ use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
-use crate::checks::observations::Observations;
+use crate::checks::observations::{FollowerProbe, Measurements, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::spec::RunSpec;
 use crate::config::{BoxClient, ClientContext, Node};
@@ -33,7 +33,7 @@ use crate::support::nanos;
 use crate::support::threads::blocking;
 
 /// Does everything between the start and the end of the cluster.
-pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
+pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {
     let (spec, dir, mut seen) = (run.spec, run.dir.path(), Observations::default());
     run.progress.stage(Stage::Start);
     let config = ClusterConfig {
@@ -64,16 +64,20 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
             let overload = overload.map_or_else(String::new, |overload| format!(", possibly because {overload}"));
             let error = format!("the system could not be started{overload}: {error}");
             seen.harness_errors.push(error);
-            return seen;
+            return (seen, Measurements::default());
         }
         // The run was interrupted. Dropping the future has stopped the nodes that had started.
-        None => return seen,
+        None => return (seen, Measurements::default()),
     };
     seen.started = true;
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
-    watched(run, Some(&cluster), phases).await;
-    if !run.stop.load(Ordering::SeqCst) {
+    let measured = Measurements {
+        followers: watched(run, Some(&cluster), phases).await,
+        has_empty_disks: cluster.has_empty_disks(),
+        ..Measurements::default()
+    };
+    if !run.is_cut_short() {
         seen.holdings = NodeDumps::at_rest(&cluster, spec.checks.liveness_bound).await;
     }
     seen.troubles = cluster.troubles().all();
@@ -84,7 +88,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> Observations {
     }
     seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
     seen.snapshots = shortens_logs(system, spec).then(|| Snapshots::count(dir));
-    seen
+    (seen, measured)
 }
 
 /// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
@@ -109,7 +113,7 @@ async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl 
     }
 }
 
-async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) {
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Option<FollowerProbe> {
     let mut world = TestWorld {
         spec: run.spec,
         cluster,
@@ -120,20 +124,22 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
     let load = Arc::new(LoadControl::new(run.spec, run.recorder));
     let triggers = RunningTriggers::start(run, cluster, &load, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::handle);
-    match prepare_workload(run.spec).await {
+    let followers = match prepare_workload(run.spec).await {
         Ok(()) => {
             let mut phases = Phases::of(run, &world);
             phases.load = Some(load);
-            phases.run(run.schedule, seen).await;
+            phases.run(run.schedule, seen).await
         }
         Err(error) => {
             seen.harness_errors.push(error.to_string());
             run.stop.store(true, Ordering::SeqCst);
+            None
         }
-    }
+    };
     if let Some(Err(error)) = triggers.map(|triggers| triggers.finish(run.dir.path())) {
         seen.harness_errors.push(error.to_string());
     }
+    followers
 }
 
 /// Returns true if the nodes make snapshots and purge their logs in this run, and record that they do.

@@ -12,20 +12,20 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use futures_util::future::LocalBoxFuture;
 use tribunal_history::file::replace;
-use tribunal_history::{AnomalyClass, FaultKind, NodeId, Property, Report, Schedule};
+use tribunal_history::{AnomalyClass, FaultKind, NodeId, Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::cluster::SingleNode;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes};
+use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route};
 use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
 #[cfg(feature = "bundled")]
 pub(crate) use self::cluster::shortens_logs;
 use super::{Driver, command_on, directory_name};
 use crate::checks::agreement::MinimalRepro;
-use crate::checks::observations::Observations;
+use crate::checks::observations::{Measurements, Observations};
 use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, ReplicaComparison, SystemTraits};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
@@ -170,8 +170,8 @@ impl Driver for System {
         prepared.map_err(RunError::write(dir))
     }
 
-    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
-        Box::pin(async move { (cluster::run(self, run).await, Vec::new()) })
+    fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
+        Box::pin(cluster::run(self, run))
     }
 
     fn require_single_node(&self) -> anyhow::Result<()> {
@@ -237,15 +237,17 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     traits.has_configured_client = true;
     traits.has_build = file.build.is_some();
     // The run reports a mistake in the file.
-    let compose = file.details().ok().and_then(|details| details.compose);
-    traits.node_names = compose.map(|compose| compose.services).unwrap_or_default();
+    let details = file.details().unwrap_or_default();
+    traits.routes_to_leader = details.route == Route::Leader;
+    traits.promises_failover = details.promises_failover;
+    traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
     for (workload, functions) in file.functions_by_name() {
         traits.functions.insert(workload.to_owned(), functions);
     }
     for (workload, model) in &file.guarantees {
         traits.guarantees.insert(workload.to_string(), model.clone());
     }
-    traits.read_share = file.details().ok().and_then(|details| details.read_share);
+    traits.read_share = details.read_share;
     traits.leadership = match file.leader {
         Some(_) => Leadership::Named,
         None => Leadership::Unknown,
@@ -254,7 +256,7 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     if let Nodes::Running(_) = file.nodes {
         (traits.disk, traits.may_hold_old_data) = (DiskModel::Unknown, true);
     }
-    if let Some(ApiSettings { api, options, .. }) = file.details().ok().and_then(|details| details.api) {
+    if let Some(ApiSettings { api, options, .. }) = details.api {
         traits.use_client(ClientChoice { api, options });
     }
 }

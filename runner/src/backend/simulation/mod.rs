@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
-use tribunal_history::{Environment, FaultKind, Property, Record as _, Schedule};
+use tribunal_history::{Environment, FaultKind, Record as _, Schedule};
 use tribunal_nemesis::{Plan, draw, together};
 use tribunal_store::defect::{Defect, Defects};
 use tribunal_store::points;
@@ -18,7 +18,7 @@ use tribunal_world_process::System;
 use tribunal_world_simulation::{ABILITIES, swarm};
 
 use super::{Driver, NO_TRIGGERS, command_on};
-use crate::checks::observations::Observations;
+use crate::checks::observations::{Measurements, Observations};
 use crate::config::RunConfig;
 use crate::config::capabilities::{Capabilities, Defaults, DiskModel, Feature, ReplicaComparison, SystemTraits};
 use crate::config::settings::values::PerNode;
@@ -87,21 +87,6 @@ pub(super) fn select(system: &System, config: &RunConfig, seed: u64) -> anyhow::
     })
 }
 
-impl Simulated {
-    /// Steadies the clocks if the workload needs that, and rounds the numbers of the run to those of its record. A
-    /// replay would otherwise differ from the run.
-    pub(super) fn adapt(&mut self, spec: &mut RunSpec) -> anyhow::Result<()> {
-        if spec.clients.workload.profile().needs_steady_clocks {
-            self.weather.drift_max_ppm = 0;
-        }
-        if let Some(record) = self.record(spec, &spec.schedule()) {
-            *self = record::apply_to(&record, spec)?;
-            self.is_drawn = true;
-        }
-        Ok(())
-    }
-}
-
 impl Driver for Simulated {
     fn traits(&self) -> SystemTraits {
         SystemTraits {
@@ -146,12 +131,12 @@ impl Driver for Simulated {
         saved.map_err(RunError::write(path))
     }
 
-    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Vec<Property>)> {
+    fn run_cluster<'a>(&'a self, _run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
         let seen = Observations {
             harness_errors: vec!["a simulation does not run on processes; use `Test::run`".to_owned()],
             ..Observations::default()
         };
-        Box::pin(async { (seen, Vec::new()) })
+        Box::pin(async { (seen, Measurements::default()) })
     }
 
     /// The files of a simulated run depend only on its settings, not on where or when it is written. Only a run that

@@ -16,6 +16,7 @@ use super::Simulated;
 use crate::backend::{Backend, Driver as _, Test};
 #[doc(hidden)]
 pub use crate::compat::record::*;
+use crate::config::settings::values::WorldName;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig};
 
@@ -44,23 +45,41 @@ impl Test {
     /// # Errors
     /// Returns an error if another version made the record, or if it has unknown names or numbers out of range.
     pub fn replaying(&self, record: &SimulatedPlan) -> anyhow::Result<Self> {
-        let mut spec = self.spec.clone();
-        let simulated = apply_to(record, &mut spec)?;
-        let (registry, workload): (_, Workload) = (Registry::default(), record.workload.parse()?);
-        spec.clients.workload = Arc::new(workload);
-        spec.checks.history = vec![registry.checks().get(workload.specification())?];
-        spec.system = simulated.traits();
-        let backend = Backend::Simulation(Box::new(simulated));
-        Ok(Self {
-            backend,
-            spec,
-            crash_points: None,
-        })
+        let simulated = simulation_of(record)?;
+        let workload: Workload = record.workload.parse()?;
+        let check = Registry::default().checks().get(workload.specification())?;
+        let spec = self
+            .spec
+            .replaying(record)
+            .with_workload(Arc::new(workload), check, simulated.traits());
+        Ok(Self::of(Backend::Simulation(Box::new(simulated)), spec))
+    }
+
+    /// Turns a simulation into the replay of its own record, which has rounded numbers. A later replay would otherwise
+    /// differ from the run.
+    pub(in crate::backend) fn into_replayable(mut self) -> anyhow::Result<Self> {
+        if let Backend::Simulation(simulated) = &mut self.backend
+            && self.spec.clients.workload.profile().needs_steady_clocks
+        {
+            simulated.weather.drift_max_ppm = 0;
+        }
+        let Some(record) = self.simulation_record() else {
+            return Ok(self);
+        };
+
+        let simulated = Simulated {
+            is_drawn: true,
+            ..simulation_of(&record)?
+        };
+        Ok(Self::of(
+            Backend::Simulation(Box::new(simulated)),
+            self.spec.replaying(&record),
+        ))
     }
 
     /// Makes the test write its run directory into `runs_dir/name`.
     pub fn write_into(&mut self, runs_dir: &Path, name: &str) {
-        (self.spec.config.runs_dir, self.spec.config.name) = (runs_dir.to_owned(), name.to_owned());
+        *self = self.variant(self.spec.writing_into(runs_dir, name));
     }
 }
 
@@ -90,8 +109,8 @@ impl Simulated {
     }
 }
 
-/// Copies the numbers and the schedule of `record` into `spec`, and returns the rest of it.
-pub(super) fn apply_to(record: &SimulatedPlan, spec: &mut RunSpec) -> anyhow::Result<Simulated> {
+/// Validates a record, and returns the part of it that belongs to the backend.
+fn simulation_of(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
     if record.program != program() {
         bail!(
             "it was recorded by {}, but this is {}; different versions produce different runs from the same plan",
@@ -106,23 +125,6 @@ pub(super) fn apply_to(record: &SimulatedPlan, spec: &mut RunSpec) -> anyhow::Re
             bail!("its {name} is {value}, but must be between {first} and {last}");
         }
     }
-    if !record.defects.is_empty() {
-        spec.record.flags.insert("defect".to_owned(), record.defects.join(","));
-    }
-    spec.seed = record.seed;
-    spec.cluster.nodes = record.nodes;
-    spec.clients.count = record.clients;
-    spec.clients.keys = record.keys.max(1);
-    spec.clients.value_bytes = record.value_bytes;
-    spec.clients.rate = record.rate_milli.max(1) as f64 / 1e3;
-    spec.time_limit = Duration::from_millis(record.time_limit_ms);
-    spec.config.op_timeout = Some(Duration::from_millis(record.op_timeout_ms.max(1)));
-    spec.cluster.heartbeat = Duration::from_millis(record.heartbeat_ms);
-    spec.cluster.election_timeout = Duration::from_millis(record.election_ms);
-    spec.checks.liveness_bound = Duration::from_millis(record.liveness_bound_ms);
-    spec.checks.ok_min = record.ok_min;
-    spec.clients.kept_operations.clone_from(&record.kept);
-    spec.nemesis.fixed_schedule = Some(record.schedule.clone());
     Ok(Simulated {
         defects,
         weather: record.weather.clone(),
@@ -205,6 +207,10 @@ fn millis(duration: Duration) -> u64 {
 /// Returns the errors of [`load`] and [`Test::replaying`].
 pub fn load_test(dir: &Path) -> anyhow::Result<Test> {
     let saved = load(dir)?;
-    let config = RunConfig::from_words(&["--world=simulation"]).with_seed(saved.seed);
+    let config = RunConfig {
+        world: WorldName::Simulation,
+        seed: Some(saved.seed),
+        ..RunConfig::default()
+    };
     config.test(&Registry::default())?.replaying(&saved)
 }

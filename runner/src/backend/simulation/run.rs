@@ -17,7 +17,8 @@ use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 use super::record;
 use crate::backend::{Backend, Test, files};
 use crate::checks::load::MachineLoad;
-use crate::checks::observations::{CheckedHistory, FaultyCode, Observations};
+use crate::checks::observations::{FaultyCode, Measurements, Observations};
+use crate::checks::run::{CheckedHistory, FinishedRun};
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
 use crate::execution::phases::Phases;
@@ -86,15 +87,14 @@ pub fn run_test(
     let path = dir.path().join(record::TRACE_FILE);
     ended.summary.save(&path).map_err(RunError::write(path))?;
     digests.end()?;
-    let report = files::end(
-        test,
-        &dir,
-        &schedule,
-        &recorder,
-        (&ended.seen, &MachineLoad::default()),
-        policy,
-        progress,
-    )?;
+    let finished = FinishedRun {
+        spec: &test.spec,
+        schedule: &schedule,
+        seen: &ended.seen,
+        measured: &Measurements::default(),
+        load: &MachineLoad::default(),
+    };
+    let report = files::end(test, &dir, &recorder, finished, policy, progress)?;
     Ok((report, dir.path().to_owned(), ended))
 }
 
@@ -113,15 +113,15 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
         panic!("a recorder in memory writes no file");
     };
     let checked = CheckedHistory::of(&test.spec, &events);
+    let finished = FinishedRun {
+        spec: &test.spec,
+        schedule: &schedule,
+        seen: &ended.seen,
+        measured: &Measurements::default(),
+        load: &MachineLoad::default(),
+    };
     InMemoryRun {
-        report: test.report(
-            Path::new(""),
-            &schedule,
-            checked,
-            &ended.seen,
-            &MachineLoad::default(),
-            policy,
-        ),
+        report: test.report(Path::new(""), finished, checked, policy),
         events,
         clients,
         ended,
@@ -232,6 +232,7 @@ fn simulate(
                     world: &world,
                     recorder,
                     stop: &stop,
+                    ends_workload: &stop,
                     progress,
                 };
                 phases.run(schedule, &mut seen).await;

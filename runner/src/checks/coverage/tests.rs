@@ -1,11 +1,11 @@
 use clap::ValueEnum as _;
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, Outcome};
 
 use super::*;
 use crate::config::capabilities::{Capabilities, Probe};
 use crate::config::resolve::tests::resolved;
-use crate::verdict::aspect::allow;
 use crate::verdict::outcome::{exit_code, outcome};
+use crate::verdict::untested::{Gap, allow};
 
 const KILL: Fault = Fault::Kill { select: Select::All };
 const PAUSE: Fault = Fault::Pause { select: Select::All };
@@ -41,15 +41,23 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
     let spec = resolved(&flags.split_whitespace().collect_vec(), machine).expect("valid flags");
     let faults = faults.iter().map(|(fault, at)| summary_of(fault, *at)).collect_vec();
     let has_no_turn = |kind: &FaultKind| faults.iter().all(|fault| fault.kind != *kind);
+    let mut activity = Activity::default();
+    activity.writes_before_kill = faults
+        .iter()
+        .any(|fault| fault.fault == KILL && fault.start_ns > 10)
+        .into();
+    activity.writes_read_after_kill = activity.writes_before_kill;
     let account = CoverageAccount {
         spec: &spec,
         schedule: &Schedule::default(),
         faults: &faults,
         not_tried: &spec.nemesis.kinds.iter().copied().filter(has_no_turn).collect_vec(),
         leaders: &[],
-        first_write_ns: Some(10),
+        activity: &activity,
+        has_empty_disks: false,
     };
     let mut properties = account.properties();
+    properties.push(BuiltIn::NoCrash.property(Assessment::counted(1, String::new())));
     allow(&spec.config.allow_untested, &mut properties);
     let failure = properties.iter().find(|property| property.verdict == Outcome::Fail);
     let text = failure.map_or_else(|| account.summary(&properties), |failure| failure.detail.clone());
@@ -144,7 +152,7 @@ fn a_leader_that_was_never_seen_is_not_reported_as_unchanged() {
 
 #[test]
 fn the_values_of_the_flag_are_the_ids_of_the_properties() {
-    for aspect in Aspect::value_variants() {
-        assert_eq!(Aspect::from_str(aspect.id(), false), Ok(*aspect));
+    for gap in Gap::value_variants() {
+        assert_eq!(Gap::from_str(gap.id(), false), Ok(*gap));
     }
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
-use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
+use tribunal_history::campaign::CampaignCase;
 
-use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting, plain};
-
-/// Largest number of combinations in a campaign: no one would read the results of more.
-pub(super) const CASES_MAX: u64 = 10_000;
+use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
+use crate::batch::plan::{CASES_MAX, plain};
+pub use crate::batch::plan::{Planned, contains, runs};
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
 #[derive(Clone, Debug)]
@@ -120,39 +119,12 @@ pub fn cases(file: &CampaignFile, combinations: &[Combination<'_>]) -> Result<Ve
     Ok(cases)
 }
 
-/// A run of a campaign: the index of its case, and its seed.
-pub type Planned = (usize, u64);
-
-/// Returns the runs of a campaign that belong to this shard: every case with its first seed, then with its second, and
-/// so on, so that a budget cuts seeds and not cases.
-pub fn runs(plan: &CampaignPlan) -> impl Iterator<Item = Planned> + '_ {
-    let rounds = plan.cases.iter().map(|case| case.seeds).max().unwrap_or(0);
-    let Shard { number, of } = plan.shard;
-    (0..rounds).flat_map(move |round| {
-        let cases = plan.cases.iter().enumerate();
-        cases
-            .filter(move |(index, case)| round < case.seeds && (*index as u64 + round) % of == number - 1)
-            .map(move |(index, case)| (index, first_seed(plan.block, case) + round))
-    })
-}
-
-/// Returns true if a run belongs to this campaign, in any shard.
-pub fn contains(plan: &CampaignPlan, (case, seed): Planned) -> bool {
-    plan.cases.get(case).is_some_and(|case| {
-        let first = first_seed(plan.block, case);
-        (first..first + case.seeds).contains(&seed)
-    })
-}
-
-/// Returns the first seed of a case in a block. Blocks have no seed in common.
-fn first_seed(block: u64, case: &CampaignCase) -> u64 {
-    (block - 1) * case.seeds + 1
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
+
+    use tribunal_history::campaign::{CampaignPlan, Shard};
 
     use super::*;
 

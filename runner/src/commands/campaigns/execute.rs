@@ -2,31 +2,33 @@
 //!
 //! Simulated runs come first, one on each core. Runs on processes follow, several at a time: they mostly wait, but a
 //! concurrent simulation would take the time that their elections need.
-#![expect(clippy::disallowed_methods, reason = "the budget of a campaign is real time")]
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use tribunal_history::campaign::{CampaignPlan, CampaignRun, Failure, Shard};
+use tribunal_history::Report;
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{PropertyClass, Report};
 
 use super::Results;
 use super::cases::{Planned, cases, combinations};
-use super::failure::failures;
 use super::file::{CampaignFile, FileError};
 use super::folder::{FolderError, RUNS_DIR};
 use super::resolve::{Case, ignored, resolve};
 use crate::backend::Test;
+use crate::backend::fingerprint::fingerprint;
 use crate::backend::simulation::run as simulated;
-use crate::config::Registry;
+use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
+use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::config::resolve::Selection;
 use crate::config::resolve::ignored::IgnoredSetting;
+use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
 use crate::support::STAMP;
-use crate::support::threads::{block_on, cores, lock, on_threads, until_set};
+use crate::support::threads::cores;
 use crate::verdict::outcome::ExitPolicy;
 
 /// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.
@@ -100,194 +102,149 @@ impl Campaign {
         interrupted: &Arc<AtomicBool>,
         on_run: &(dyn Fn(&CampaignRun, RunCounts) + Sync),
     ) -> Result<RunCounts, FolderError> {
-        let pending = results.pending();
-        let execution = Execution {
+        let mut pending = results.pending();
+        pending.sort_by_key(|(case, _)| !self.cases[*case].is_simulated);
+        let mut source = CampaignSource {
             campaign: self,
-            runs_dir: results.path().join(RUNS_DIR),
-            results: Mutex::new(results),
+            results,
             on_run,
-            interrupted,
-            began: Instant::now(),
-            state: Mutex::default(),
+            pending: pending.into(),
+            simulations: 0,
+            overhead: None,
+            counts: RunCounts::default(),
         };
-        let written: Result<(), FolderError> = [true, false].into_iter().try_for_each(|is_simulated| {
-            let queue = pending.iter().copied();
-            let queue = Mutex::new(queue.filter(|(case, _)| self.cases[*case].is_simulated == is_simulated));
-            let workers = on_threads(self.jobs.min(pending.len()), || execution.work(&queue));
-            workers.into_iter().collect()
+        let batch = Batch {
+            budget: self.budget,
+            stop: StopRule::Never,
+            broken_starts_max: None,
+            interrupted,
+        };
+
+        let simulated_dirs = AtomicUsize::new(0);
+        let ended = batch.run(&mut source, |(_, config), abort| {
+            execute(config, &simulated_dirs, abort)
         });
-        remove_empty_case_dirs(&execution.runs_dir, &self.plan);
-        written.map(|()| lock(&execution.state).counts)
+        remove_empty_case_dirs(&source.results.path().join(RUNS_DIR), &self.plan);
+        if !interrupted.load(Ordering::SeqCst) {
+            source.counts.skipped += source.pending.len() as u64;
+        }
+        ended.map(|_| source.counts)
+    }
+
+    /// Returns a text that changes when one of the campaign's systems does.
+    pub fn fingerprint(&self) -> String {
+        fingerprint(self.cases.iter().map(|case| &case.backend))
     }
 }
 
-/// Removes the directories of the cases that have kept no run.
-pub(crate) fn remove_empty_case_dirs(runs_dir: &Path, plan: &CampaignPlan) {
-    for case in &plan.cases {
-        // The link to the newest run means nothing among seeds, and copies of the directory would duplicate it.
-        let _ = std::fs::remove_file(runs_dir.join(&case.name).join("latest"));
-        let _ = std::fs::remove_dir(runs_dir.join(&case.name));
-    }
-    // Succeeds only if the directory is empty.
-    let _ = std::fs::remove_dir(runs_dir);
-}
-
-/// A campaign in progress.
-struct Execution<'a> {
+/// The runs of a campaign that have no result yet.
+struct CampaignSource<'a> {
     campaign: &'a Campaign,
-    runs_dir: PathBuf,
-    results: Mutex<&'a mut Results>,
-    on_run: &'a (dyn Fn(&CampaignRun, RunCounts) + Sync),
-    interrupted: &'a Arc<AtomicBool>,
-    began: Instant,
-    state: Mutex<Progress>,
-}
-
-#[derive(Default)]
-struct Progress {
-    counts: RunCounts,
-    simulated_dirs: usize,
+    results: &'a mut Results,
+    on_run: &'a dyn Fn(&CampaignRun, RunCounts),
+    pending: VecDeque<Planned>,
+    /// Number of simulations in progress.
+    simulations: usize,
     /// Longest time that a run on processes took besides its phase under faults.
     overhead: Option<Duration>,
+    counts: RunCounts,
 }
 
-impl Execution<'_> {
-    /// Executes runs from the queue until it is empty or the campaign is interrupted.
-    fn work(&self, queue: &Mutex<impl Iterator<Item = Planned>>) -> Result<(), FolderError> {
-        let registry = Registry::default();
-        while !self.interrupted.load(Ordering::SeqCst) {
-            let Some((case, seed)) = lock(queue).next() else { break };
-            let began = Instant::now();
-            let run = match self.campaign.cases[case].settings.with_seed(seed).test(&registry) {
+impl TestSource for CampaignSource<'_> {
+    type Test = (Planned, RunConfig);
+    type Output = anyhow::Result<CampaignRun>;
+    type Error = FolderError;
+
+    fn next(&mut self, time_left: Duration) -> Result<Option<Self::Test>, FolderError> {
+        let cases = &self.campaign.cases;
+        let may_start = |(case, _): &mut Planned| cases[*case].is_simulated || self.simulations == 0;
+        while let Some((index, seed)) = self.pending.pop_front_if(may_start) {
+            let case = &cases[index];
+            if !case.is_simulated && case.time_limit + self.overhead.unwrap_or(OVERHEAD) > time_left {
                 // A shorter run of another case may still fit.
-                Ok(test) if !self.fits_budget(&test) => {
-                    lock(&self.state).counts.skipped += 1;
-                    continue;
-                }
-                Ok(test) => catch_unwind(AssertUnwindSafe(|| self.execute(test, began)))
-                    .unwrap_or_else(|_| Err(anyhow::anyhow!("tribunal panicked; see its standard error"))),
-                Err(error) => Err(error),
-            };
-            // A run that was cut short proves nothing, and is repeated when the campaign is resumed.
-            let Some(run) = run.transpose() else { continue };
-            let mut run = run.unwrap_or_else(|error| harness_error(&format!("{error:#}")));
-            (run.case, run.seed) = (case, seed);
-            run.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-            let mut state = lock(&self.state);
-            state.counts.finished += 1;
-            (self.on_run)(&run, state.counts);
-            drop(state);
-            if let Err(error) = lock(&self.results).append(&run) {
-                // No result can be kept any more.
-                lock(queue).by_ref().for_each(drop);
-                return Err(error);
+                self.counts.skipped += 1;
+                continue;
             }
+
+            let mut config = case.settings.with_seed(seed);
+            self.results.prepare(&mut config);
+            self.simulations += usize::from(case.is_simulated);
+            return Ok(Some(((index, seed), config)));
         }
-        Ok(())
+        Ok(None)
     }
 
-    /// Returns true if a run would end within the budget.
-    fn fits_budget(&self, test: &Test) -> bool {
-        let takes = match test.has_virtual_time() {
-            true => Duration::ZERO,
-            false => test.time_limit() + lock(&self.state).overhead.unwrap_or(OVERHEAD),
-        };
-        let budget = self.campaign.budget;
-        budget.is_none_or(|budget| self.began.elapsed() + takes <= budget)
-    }
-
-    /// Executes one test. Returns `None` if it was interrupted without a violation.
-    fn execute(&self, mut test: Test, began: Instant) -> anyhow::Result<Option<CampaignRun>> {
-        test.spec.config.runs_dir.clone_from(&self.runs_dir);
-        let (report, dir) = if test.has_virtual_time() {
-            self.simulate(&test)?
+    fn finish(&mut self, ended: Ended<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, FolderError> {
+        let ((index, seed), _) = ended.test;
+        let case = &self.campaign.cases[index];
+        if case.is_simulated {
+            self.simulations -= 1;
         } else {
-            let interrupted = Arc::clone(self.interrupted);
-            let interrupt = Box::pin(async move { until_set(&interrupted).await });
-            let ended = block_on(test.run_processes(&ExitPolicy::default(), &Quiet, interrupt));
-            let longest = &mut lock(&self.state).overhead;
-            *longest = (*longest).max(Some(began.elapsed().saturating_sub(test.time_limit())));
-            ended.map(|(report, dir)| (report, Some(dir)))?
+            self.overhead = self.overhead.max(Some(ended.took.saturating_sub(case.time_limit)));
+        }
+
+        let run = CampaignRun {
+            case: index,
+            seed,
+            took_ms: ended.took.as_millis() as u64,
+            ..ended
+                .output
+                .unwrap_or_else(|error| harness_error(&format!("{error:#}")))
         };
-        let outcome = report.verdict.outcome;
-        let dir = dir.and_then(|dir| self.keep(&test, outcome, dir));
-        Ok((outcome != RunOutcome::Interrupted).then(|| run_record(&test, report, dir)))
+
+        // A run that was cut short proves nothing, and is repeated when the campaign is resumed.
+        if run.outcome != RunOutcome::Interrupted {
+            self.counts.finished += 1;
+            (self.on_run)(&run, self.counts);
+            self.results.append(&run)?;
+        }
+        Ok(Some(run.outcome))
     }
 
-    /// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
-    fn simulate(&self, test: &Test) -> anyhow::Result<(Report, Option<PathBuf>)> {
-        let first = simulated::run_in_memory(
-            test,
-            &ExitPolicy::default(),
-            simulated::RunOptions::new(self.interrupted),
-        );
-        let is_fine = matches!(
-            first.report.verdict.outcome,
-            RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted
-        );
-        if is_fine || lock(&self.state).simulated_dirs >= SIMULATED_DIRS_MAX {
-            return Ok((first.report, None));
-        }
-        lock(&self.state).simulated_dirs += 1;
-        let (report, dir, ended) = simulated::run_test(test, &ExitPolicy::default(), &Quiet, self.interrupted, false)?;
-        if ended.summary.hash != first.ended.summary.hash && !self.interrupted.load(Ordering::SeqCst) {
-            anyhow::bail!(
-                "the simulation is not deterministic: the same seed gave a different result: {}",
-                dir.display()
-            );
-        }
-        Ok((report, Some(dir)))
-    }
-
-    /// Removes the directory of a run that passed without `keep-data`. Returns that of any other, relative to the
-    /// campaign's directory.
-    fn keep(&self, test: &Test, outcome: RunOutcome, dir: PathBuf) -> Option<String> {
-        let keeps_data = test.spec.config.keep_data && !test.spec.config.crash_test;
-        if outcome == RunOutcome::Interrupted || outcome == RunOutcome::Pass && !keeps_data {
-            // A directory that cannot be removed only takes space.
-            let _ = std::fs::remove_dir_all(&dir);
-            return None;
-        }
-        let inside = dir.strip_prefix(self.runs_dir.parent()?).ok()?;
-        Some(inside.to_str()?.to_owned())
+    fn jobs(&mut self, _: usize) -> usize {
+        self.campaign.jobs.max(1)
     }
 }
 
-pub(crate) fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
-    CampaignRun {
-        case: 0,
-        seed: 0,
-        failures: failures(&report, &test.spec.record.fault_list),
-        system: report.run.system,
-        outcome: report.verdict.outcome,
-        headline: report.verdict.headline,
-        ok: report.operations.iter().map(|count| count.ok).sum(),
-        properties: report.properties,
-        took_ms: 0,
-        command: test.command(),
-        dir,
-    }
+fn execute(config: &RunConfig, simulated_dirs: &AtomicUsize, abort: &Arc<AtomicBool>) -> anyhow::Result<CampaignRun> {
+    let test = Test::new(config, &Registry::default(), &Selection::generated())?;
+    let (report, dir) = match test.has_virtual_time() {
+        true => simulate(&test, simulated_dirs, abort)?,
+        false => test.run_until(abort).map(|(report, dir)| (report, Some(dir)))?,
+    };
+    let dir = dir.and_then(|dir| keep(&test, report.verdict.outcome, dir));
+    Ok(run_record(&test, report, dir))
 }
 
-/// Creates the record of a run without a report.
-pub(crate) fn harness_error(why: &str) -> CampaignRun {
-    CampaignRun {
-        case: 0,
-        seed: 0,
-        system: String::new(),
-        outcome: RunOutcome::HarnessError,
-        headline: why.to_owned(),
-        properties: Vec::new(),
-        failures: vec![Failure {
-            id: "harness".to_owned(),
-            property: "harness".to_owned(),
-            class: PropertyClass::Harness,
-            sentence: why.to_owned(),
-            after: None,
-        }],
-        ok: 0,
-        took_ms: 0,
-        command: String::new(),
-        dir: None,
+/// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
+fn simulate(test: &Test, dirs: &AtomicUsize, interrupted: &AtomicBool) -> anyhow::Result<(Report, Option<PathBuf>)> {
+    let first = simulated::run_in_memory(test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
+    let is_fine = matches!(
+        first.report.verdict.outcome,
+        RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted
+    );
+    if is_fine || dirs.fetch_add(1, Ordering::SeqCst) >= SIMULATED_DIRS_MAX {
+        return Ok((first.report, None));
     }
+    let (report, dir, ended) = simulated::run_test(test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
+    if ended.summary.hash != first.ended.summary.hash && !interrupted.load(Ordering::SeqCst) {
+        anyhow::bail!(
+            "the simulation is not deterministic: the same seed gave a different result: {}",
+            dir.display()
+        );
+    }
+    Ok((report, Some(dir)))
+}
+
+/// Removes the directory of a run that passed without `keep-data`. Returns that of any other, relative to the
+/// campaign's directory.
+fn keep(test: &Test, outcome: RunOutcome, dir: PathBuf) -> Option<String> {
+    let keeps_data = test.spec.config.keep_data && !test.spec.config.crash_test;
+    if outcome == RunOutcome::Interrupted || outcome == RunOutcome::Pass && !keeps_data {
+        // A directory that cannot be removed only takes space.
+        let _ = std::fs::remove_dir_all(&dir);
+        return None;
+    }
+    let inside = dir.strip_prefix(test.spec.config.runs_dir.parent()?).ok()?;
+    Some(inside.to_str()?.to_owned())
 }

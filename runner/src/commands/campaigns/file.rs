@@ -17,11 +17,10 @@ use tribunal_world_process::system::file::Spanned as Located;
 
 use super::document::{Document, RunsTable};
 use super::resolve::flags;
+pub use crate::batch::plan::RUNS_MAX;
+use crate::batch::plan::plain;
 use crate::config::accepted::{accepted, not_empty, unquoted};
 use crate::config::settings::values::positive_duration;
-
-/// Largest number of runs in a campaign: more would be a mistake in the file.
-pub const RUNS_MAX: u64 = 1_000_000;
 
 /// Largest size of a campaign file: no one writes a larger one by hand.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -297,22 +296,6 @@ fn name(value: Option<Located<String>>) -> Result<Option<String>, Wrong> {
         }
         value => Ok(value.map(Located::into_inner)),
     }
-}
-
-/// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.
-pub(crate) fn plain(text: &str) -> String {
-    let mut name = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            c if c.is_ascii_alphanumeric() || "-_".contains(c) => name.push(c),
-            // Readers of JUnit files take a dot for the end of a package name.
-            '.' => name.push('_'),
-            _ if name.is_empty() || name.ends_with('-') => {}
-            _ => name.push('-'),
-        }
-    }
-    let name = name.trim_end_matches('-');
-    if name.is_empty() { "campaign" } else { name }.to_owned()
 }
 
 #[cfg(test)]

@@ -7,15 +7,13 @@
 pub mod cases;
 pub(crate) mod document;
 mod execute;
-pub mod failure;
 pub mod file;
-pub mod folder;
-mod matching;
+mod merge;
 mod resolve;
-mod results;
-pub mod summary;
 
-pub use execute::{Campaign, RunCounts};
-pub(crate) use execute::{harness_error, remove_empty_case_dirs, run_record};
-pub(crate) use resolve::RESERVED;
-pub use results::{Results, Shards};
+pub use self::execute::{Campaign, RunCounts};
+pub use self::merge::Shards;
+pub(crate) use self::resolve::RESERVED;
+pub use crate::batch::results::Results;
+pub use crate::batch::resume::{Earlier, Reuse};
+pub use crate::batch::{failure, folder, summary};

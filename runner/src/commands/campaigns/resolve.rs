@@ -2,6 +2,7 @@
 //! runs, and reports errors with their position in the file.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use clap::Args as _;
 use itertools::Itertools as _;
@@ -11,6 +12,7 @@ use tribunal_history::names::UnknownName;
 use super::cases::Combination;
 use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
+use crate::backend::Backend;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::{Registry, RunConfig};
 
@@ -37,6 +39,8 @@ pub(super) struct Case {
     pub settings: RunConfig,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
+    pub time_limit: Duration,
+    pub backend: Backend,
     usage: SettingUsage,
 }
 
@@ -130,15 +134,19 @@ fn in_one_line(text: &str) -> String {
 
 /// Checks the flags of a case.
 fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
-    let own = [format!("--name={name}")];
-    let settings =
-        RunConfig::parse_words(flags.iter().cloned().chain(own)).map_err(|error| in_one_line(&error.to_string()))?;
+    let written = RunConfig::parse_words(flags.iter().cloned()).map_err(|error| in_one_line(&error.to_string()))?;
+    let settings = RunConfig {
+        name: name.to_owned(),
+        ..written
+    };
     let test = settings.with_seed(1).test(&Registry::default());
     let test = test.map_err(|error| format!("{error:#}"))?;
     Ok(Case {
         usage: SettingUsage::of(&settings, &test.spec),
         settings,
         is_simulated: test.has_virtual_time(),
+        time_limit: test.time_limit(),
+        backend: test.backend,
     })
 }
 

@@ -20,6 +20,7 @@ use tribunal_world_process::{ProcessWorld, ToolEnv};
 
 use super::SharedSearch;
 use super::recording::history;
+use crate::checks::availability::is_write;
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::support::nanos;
 use crate::support::threads::lock;
@@ -53,6 +54,12 @@ pub(super) struct ClientStep {
     pub times_ns: (u64, u64),
     /// True for the reads with which a recovery begins.
     pub is_read_back: bool,
+}
+
+impl ClientStep {
+    pub fn is_acknowledged_write(&self) -> bool {
+        matches!(self.completion, Some(Completion::Ok(_))) && is_write(&self.function, &self.input)
+    }
 }
 
 /// The way in which a crash state failed.
@@ -116,6 +123,8 @@ pub(super) struct Execution {
     /// The size of the recording after the workload's setup operations, before which nothing is promised.
     pub setup_end: u64,
     pub was_ready: bool,
+    /// True for a recovery whose checks could have found a lost write.
+    pub is_witness: bool,
     pub symptom: Option<Symptom>,
 }
 
@@ -295,6 +304,7 @@ impl ClientSession<'_> {
             self.execution.setup_end = control.recorded_bytes();
         }
         let (mut failures, mut has_mappings, mut began) = (0, false, None);
+        let ready = Instant::now();
         for number in 0..script.operations {
             let is_late = began.is_some_and(|began: Instant| began.elapsed() > script.time);
             // Half of the limit is left for the operation that is under way.
@@ -305,6 +315,12 @@ impl ClientSession<'_> {
             let op = generator.next(&mut rng);
             self.execution.keys.extend(generator.touched(&op));
             let is_ok = self.perform(&mut *generator, &op).await.is_ok();
+
+            // A node that accepts connections may not serve yet.
+            if !is_ok && began.is_none() && script.failing_sync.is_none() && ready.elapsed() < self.patience {
+                sleep((ready.elapsed() / 2).max(WATCH_INTERVAL)).await;
+                continue;
+            }
             began.get_or_insert_with(Instant::now);
             failures = if is_ok { 0 } else { failures + 1 };
             // Most programs have no stores to mapped memory, and asking for them takes longer than an operation.

@@ -11,9 +11,10 @@ use tribunal_world_process::disk::model::FileTree;
 
 use super::execute::{ClientStep, Symptom};
 use super::recording::{CrashKind, CrashState};
+use crate::verdict::BuiltIn;
 
 /// The id of the property that every crash state recovers.
-pub(super) const PROPERTY: &str = "crash-recovery";
+const PROPERTY: &str = BuiltIn::CrashRecovery.id();
 
 /// Number of rows that a drawing shows before and after each lost operation, and before each crash.
 const CONTEXT_ROWS: usize = 7;
@@ -137,6 +138,29 @@ impl CrashFinding {
             history: failed.history,
             log: failed.log,
         }
+    }
+
+    #[cfg(test)]
+    pub fn example() -> Self {
+        Self {
+            symptom: String::new(),
+            conditions: BTreeSet::new(),
+            states: 1,
+            headline: String::new(),
+            finding: Finding::new(PROPERTY, AnomalyClass::LostWrite, ""),
+            files: FileTree::load(tempfile::tempdir().expect("a directory").path()).expect("readable"),
+            rows: Vec::new(),
+            history: Vec::new(),
+            log: String::new(),
+        }
+    }
+
+    /// Says that the state does not always fail.
+    pub fn note_rate(&mut self, failures: u32, recoveries: u32) {
+        let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
+        self.headline += &format!(" · it {rate}");
+        let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
+        self.finding.sentence.insert_str(0, &lead);
     }
 
     /// Returns true if a state fails in the same way, and meets all conditions of this finding.

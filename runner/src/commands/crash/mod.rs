@@ -11,17 +11,18 @@
 //! | `queue` | decides which state comes next |
 //! | `search` | the loop of a worker |
 //! | `search::reduce` | confirms and reduces a failing state |
-//! | `explain`, `report` | the findings, the coverage and the verdict |
+//! | `explain`, `properties`, `report` | the findings, the coverage and the verdict |
 #![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
 
 mod execute;
 mod explain;
+mod properties;
 mod queue;
 mod recording;
 mod report;
 mod search;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -44,6 +45,9 @@ use crate::verdict::outcome::ExitPolicy;
 
 /// The directory in a run directory with the nodes of the workers.
 const WORKERS_DIR: &str = "workers";
+
+/// Longest time by which a test extends its default time limit to reach the coverage that a pass needs.
+const OVERTIME_MAX: Duration = Duration::from_secs(150);
 
 /// Interval at which the display is refreshed.
 const TICK: Duration = Duration::from_millis(100);
@@ -70,6 +74,17 @@ struct SearchResults {
     /// The digests of the states that were tried.
     seen: HashSet<u64>,
     tried: BTreeMap<CrashKind, u64>,
+    /// The kinds of crash for which some state or recording was still waiting.
+    waiting: BTreeSet<CrashKind>,
+    /// Recovered states that had an acknowledged write, and whose reads were checked.
+    witnesses: u64,
+    /// The numbers of recordings of the workload that were used completely, and only in part.
+    whole_recordings: u64,
+    truncated_recordings: u64,
+    /// The time for which the test went on after its time limit.
+    overtime: Duration,
+    /// States that recovered only with more time or a new client, and the first problem of the last one.
+    retried: (u64, String),
     failed: u64,
     /// States whose check gave no verdict, and the reason for the last one.
     undecided: (u64, String),
@@ -101,7 +116,22 @@ impl SharedSearch {
     }
 
     fn is_over(&self) -> bool {
-        self.is_stopped() || self.deadline.get().is_some_and(|deadline| Instant::now() >= *deadline)
+        let overtime = self
+            .deadline
+            .get()
+            .and_then(|end| Instant::now().checked_duration_since(*end));
+        let Some(overtime) = overtime.filter(|_| !self.is_stopped()) else {
+            return self.is_stopped();
+        };
+        if self.test.spec.config.time_limit.is_some() {
+            return true;
+        }
+
+        // The default time limit is too short for a node that starts slowly.
+        let mut results = lock(&self.results);
+        results.overtime = overtime;
+        let needs_more = results.findings.is_empty() && properties::shortfall(&results).is_some();
+        !needs_more || overtime >= OVERTIME_MAX
     }
 }
 

@@ -13,8 +13,11 @@ use super::execute::{ClientStep, Execution};
 /// Number of models that a recording keeps, so that the one at any position takes few operations to rebuild.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// Number of file operations after which the rest of a recording is ignored.
-const OPERATIONS_MAX: usize = 20_000;
+/// Number of file operations, from the first response on, after which the rest of a recording is ignored.
+pub(super) const OPERATIONS_MAX: usize = 20_000;
+
+/// Number of file operations before the first response that do not count toward that limit.
+const START_OPERATIONS_MAX: usize = 200_000;
 
 /// The situation in which the power fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +40,7 @@ pub(super) struct Recording {
     pub operations: Vec<FileOperation>,
     pub steps: Vec<Arc<ClientStep>>,
     pub keys: BTreeSet<String>,
+    pub is_truncated: bool,
     setup_end: u64,
     /// The model before every `stride`-th operation.
     checkpoints: Vec<DiskModel>,
@@ -60,7 +64,14 @@ impl Recording {
         mut model: DiskModel,
         mut execution: Execution,
     ) -> Result<Self, UnknownPath> {
-        execution.operations.truncate(OPERATIONS_MAX);
+        let first_response = execution.steps.first().map_or(0, |step| step.span.1);
+        let of_start = execution
+            .operations
+            .partition_point(|operation| operation.end() <= first_response);
+        let limit = of_start.min(START_OPERATIONS_MAX) + OPERATIONS_MAX;
+        let is_truncated = execution.operations.len() > limit;
+        execution.operations.truncate(limit);
+
         let operations = execution.operations;
         let stride = operations.len().div_ceil(CHECKPOINTS_MAX).max(8);
         let mut checkpoints = vec![model.clone()];
@@ -80,6 +91,7 @@ impl Recording {
             operations,
             steps: execution.steps.into_iter().map(Arc::new).collect(),
             keys: execution.keys,
+            is_truncated,
             setup_end: execution.setup_end,
             checkpoints,
             stride,

@@ -119,6 +119,13 @@ struct SearchWorker<'a> {
     stale_clients: u32,
 }
 
+/// The result of checking the history of one state.
+enum Checked {
+    Held,
+    Violated(Symptom),
+    NoVerdict,
+}
+
 /// The work that follows from one recording of the workload.
 #[derive(Default)]
 struct Round {
@@ -148,10 +155,13 @@ impl Round {
         }) {
             return Some(first);
         }
-        let has_work = |kind| self.classes(kind) > 0 || kind == CrashKind::FailedSync && !self.failing_syncs.is_empty();
-        let kinds = SHARES.into_iter().filter(|(kind, _)| has_work(*kind));
+        let kinds = SHARES.into_iter().filter(|(kind, _)| self.has_work(*kind));
         let next = kinds.min_by_key(|(kind, share)| self.spent.get(kind).copied().unwrap_or_default() / *share);
         next.map(|(kind, _)| kind)
+    }
+
+    fn has_work(&self, kind: CrashKind) -> bool {
+        self.classes(kind) > 0 || kind == CrashKind::FailedSync && !self.failing_syncs.is_empty()
     }
 
     fn has_room(&mut self) -> bool {
@@ -193,8 +203,23 @@ impl SearchWorker<'_> {
                 self.enqueue(&mut round, &recording, "");
             }
             *round.spent.entry(kind).or_default() += began.elapsed();
+            self.note_waiting(&round, kind);
         }
         Ok(())
+    }
+
+    /// Records which kinds of crash a pass still has to try, after a turn of the kind `last`.
+    fn note_waiting(&self, round: &Round, last: CrashKind) {
+        let waiting = &mut lock(&self.shared.results).waiting;
+
+        // All states of a kind may turn out to be ones that were already tried.
+        waiting.remove(&last);
+        waiting.extend(
+            SHARES
+                .iter()
+                .map(|(kind, _)| *kind)
+                .filter(|kind| round.has_work(*kind)),
+        );
     }
 
     fn enqueue(&mut self, round: &mut Round, recording: &Arc<Recording>, context: &str) {
@@ -264,6 +289,10 @@ impl SearchWorker<'_> {
             coverage.points += 1;
             coverage.states += 2_f64.powi(model.unsynced().choices(self.shared.level).min(200) as i32);
         });
+        match recording.is_truncated {
+            true => results.truncated_recordings += 1,
+            false => results.whole_recordings += 1,
+        }
         if results.history.is_empty() {
             results.history = history(&recording.steps, &[]);
         }
@@ -338,6 +367,7 @@ impl SearchWorker<'_> {
             return Ok(false);
         };
         *lock(&self.shared.results).tried.entry(kind).or_default() += 1;
+        lock(&self.shared.results).witnesses += u64::from(execution.is_witness);
         if execution.symptom.is_some() {
             let failed = self.failure(state, execution)?;
             self.investigate(failed, had_client).await?;
@@ -379,7 +409,11 @@ impl SearchWorker<'_> {
             return Ok(Some(execution));
         }
         self.slowest = self.slowest.max(began.elapsed());
-        execution.symptom = self.check(&history(&before, &execution.steps))?;
+        match self.check(&history(&before, &execution.steps))? {
+            Checked::Violated(symptom) => execution.symptom = Some(symptom),
+            Checked::Held => execution.is_witness = before.iter().any(|step| step.is_acknowledged_write()),
+            Checked::NoVerdict => {}
+        }
         if execution.symptom.is_none() {
             let mut results = spec.checks.extensions.inspect_nodes(&self.dir).into_iter();
             let failed =
@@ -393,8 +427,8 @@ impl SearchWorker<'_> {
         Ok(Some(execution))
     }
 
-    /// Applies the checks of the test to a history, and returns the first violation.
-    fn check(&self, events: &[Event]) -> anyhow::Result<Option<Symptom>> {
+    /// Applies the checks of the test to a history.
+    fn check(&self, events: &[Event]) -> anyhow::Result<Checked> {
         let checks = &self.shared.test.spec.checks;
         let (history, mut findings) = (History::new(events, &checks.options), Vec::<Finding>::new());
         let mut properties = Vec::new();
@@ -408,7 +442,7 @@ impl SearchWorker<'_> {
         }
         let with = |verdict| properties.iter().find(|property| property.verdict == verdict);
         if let Some(finding) = findings.into_iter().next() {
-            return Ok(Some(Symptom {
+            return Ok(Checked::Violated(Symptom {
                 kind: finding.class.title().to_owned(),
                 sentence: headline::of_finding(&finding),
                 is_timeout: false,
@@ -423,7 +457,11 @@ impl SearchWorker<'_> {
             *undecided = (undecided.0 + 1, property.detail.clone());
         }
         let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
-        Ok(failed.map(|property| Symptom::new("a check fails", &property.detail)))
+        Ok(match failed {
+            Some(property) => Checked::Violated(Symptom::new("a check fails", &property.detail)),
+            None if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) => Checked::Held,
+            None => Checked::NoVerdict,
+        })
     }
 }
 

@@ -18,7 +18,7 @@ use crate::support::threads::block_on_until;
 use crate::verdict::outcome::ExitPolicy;
 
 /// Length of each run: some hundred operations at the default rate.
-const TIME_LIMIT: &str = "2s";
+const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs every workload that the file defines or adds a check to. Returns the number of problems, or `None` if it was
 /// interrupted.
@@ -37,15 +37,16 @@ pub(super) fn check(
     let extended = extended.filter(|name| needs_run(name) || !extensions.is_empty_for(name));
     let mut count = 0;
     for name in extensions.workload_names().chain(extended) {
-        let mut settings = RunConfig::parse_words([
-            format!("--system={}", file.path.display()),
-            format!("--workload={name}"),
-            format!("--op-timeout={}", humantime::format_duration(op_timeout)),
-            format!("--time-limit={TIME_LIMIT}"),
-            "--nemesis=none".to_owned(),
-            "--name=doctor".to_owned(),
-        ])?;
-        settings.write_into(runs_dir.to_owned());
+        let settings = RunConfig {
+            system: Some(file.path.display().to_string()),
+            workload: Some(name.to_owned()),
+            op_timeout: Some(op_timeout),
+            time_limit: Some(TIME_LIMIT),
+            nemesis: Some("none".to_owned()),
+            name: "doctor".to_owned(),
+            runs_dir: runs_dir.to_owned(),
+            ..RunConfig::default()
+        };
         let test = match settings.test(&Registry::default()) {
             Ok(test) => test,
             Err(error) => {

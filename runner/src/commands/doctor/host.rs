@@ -13,21 +13,11 @@ use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{DiskEffect, Fault, FaultKind, LinkEffect, Schedule};
 use tribunal_nemesis::{is_certain, kinds_in};
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::{helper, try_own_disks};
+use tribunal_world_process::{NetworkMode, helper, try_own_disks};
 
 use crate::backend::Test;
 use crate::commands::TestRunner;
 use crate::config::{Registry, RunConfig};
-
-/// Flags of the run. Some faults need five nodes.
-const FLAGS: [&str; 6] = [
-    "--name=doctor",
-    "--nemesis=all",
-    "--network=auto",
-    "--nodes=5",
-    "--seed=1",
-    "--no-sensitivity",
-];
 
 /// Longest duration of a fault.
 const LASTS_MS: u64 = 1_200;
@@ -80,10 +70,19 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
         .and_then(|listener| TcpStream::connect(listener.local_addr()?))
         .context("a cluster cannot start without the loopback interface; try `ip link set lo up`")?;
     let binary = helper::path();
-    // The other version is the same program again, in a process of its own.
-    let other = format!("--upgrade-to={}", binary.display());
-    let mut settings = RunConfig::from_words(&[&FLAGS[..], &[other.as_str()]].concat());
-    settings.write_into(runs_dir.to_owned());
+    let settings = RunConfig {
+        name: "doctor".to_owned(),
+        runs_dir: runs_dir.to_owned(),
+        nemesis: Some("all".to_owned()),
+        network: Some(NetworkMode::Auto),
+        // Some faults need five nodes.
+        nodes: Some(5),
+        // The other version is the same program again, in a process of its own.
+        upgrade_to: Some(binary.display().to_string()),
+        seed: Some(1),
+        no_sensitivity: true,
+        ..RunConfig::default()
+    };
     let test = settings.test(&Registry::default())?;
     let Some((faults, dir)) = try_each(&test, |test| inject(test, runner))? else {
         return Ok(None);
@@ -123,17 +122,13 @@ fn try_each(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialRe
     let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
         return Ok(None);
     };
-    let mut again = test.clone();
+    let mut kinds = test.spec.nemesis.kinds.clone();
     let best = best_of_each(&faults);
-    again
-        .spec
-        .nemesis
-        .kinds
-        .retain(|kind| best.get(kind).is_none_or(|fault| is_certain(*kind) && !fault.effective));
-    if again.spec.nemesis.kinds.is_empty() {
+    kinds.retain(|kind| best.get(kind).is_none_or(|fault| is_certain(*kind) && !fault.effective));
+    if kinds.is_empty() {
         return Ok(Some((faults, dir)));
     }
-    let second = inject(one_of_each(again, LONGER))?;
+    let second = inject(one_of_each(test.variant(test.spec.with_kinds(kinds)), LONGER))?;
     Ok(second.map(|(more, dir)| ([faults, more].concat(), dir)))
 }
 
@@ -162,8 +157,8 @@ fn inject(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
 }
 
 /// Returns the same test with one fault of each kind, one after the other. All times are multiplied by `stretch`.
-fn one_of_each(mut test: Test, stretch: u64) -> Test {
-    let spec = &mut test.spec;
+fn one_of_each(test: Test, stretch: u64) -> Test {
+    let spec = &test.spec;
     let mut faults = Schedule {
         seed: spec.seed,
         ..Schedule::default()
@@ -192,9 +187,7 @@ fn one_of_each(mut test: Test, stretch: u64) -> Test {
         at_ms += step.duration_ms + stretch * PAUSE_MS;
         faults.steps.push(step);
     }
-    spec.nemesis.fixed_schedule = Some(faults);
-    spec.time_limit = Duration::from_millis(at_ms + 1_000);
-    test
+    test.variant(spec.with_schedule(faults, Duration::from_millis(at_ms + 1_000)))
 }
 
 /// Raises the probability of faults that only strike now and then.

@@ -17,13 +17,10 @@ pub(super) fn check(file: &Arc<SystemFile>, on_step: &dyn Fn(Status, &str)) -> a
     if !file.has_volatile_disk() {
         return Ok(0);
     }
-    let (backend, config) = (
-        Backend::Process(System::File(Arc::clone(file))),
-        RunConfig::from_words(&[]),
-    );
+    let (backend, config) = (Backend::Process(System::File(Arc::clone(file))), RunConfig::default());
     let test = Test::on(backend, &config, 0, &Registry::default(), &Selection::default())?;
     let mut properties = coverage::unavailable(&test.spec);
-    crate::verdict::aspect::allow(&[], &mut properties);
+    crate::verdict::untested::allow(&[], &mut properties);
     let mut count = 0;
     for property in properties.iter().filter(|property| property.verdict == Outcome::Fail) {
         on_step(Status::Unavailable, &property.detail);

@@ -333,7 +333,13 @@ impl SystemCheck<'_> {
                 Ok(()) => functions(&mut probe, workload, self.file, *node).await,
                 failed => failed,
             };
-            if !self.report(result, &format!("{workload} through {node}")) {
+            let step = match probe.client.node() {
+                leader if leader != *node => {
+                    format!("{workload} through the leader {leader}; {node} itself was not tested")
+                }
+                _ => format!("{workload} through {node}"),
+            };
+            if !self.report(result, &step) {
                 // The next nodes would mostly show the same problem.
                 return;
             }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tribunal_exploration::{Settings, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, Outcome};
+use tribunal_history::{AnomalyClass, Finding, Property};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{Difference, replay, shorten};
@@ -13,7 +13,7 @@ use super::report::{in_one_line, sequence};
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
 use crate::support::threads::{cores, find_first};
-use crate::verdict::{coverage, safety};
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Traces that take every transition of the model, to be replayed on the bundled store.
 #[derive(Debug)]
@@ -76,21 +76,20 @@ impl Replay {
         let steps: usize = traces.iter().take(done).map(|trace| trace.len()).sum();
 
         let is_covered = difference.is_none() && done == all;
-        let [steps, done, all, transitions] = [steps, done, all, transitions].map(|count| grouped(count as u64));
-        let same = format!("the store matched the model in {steps} steps on {done} traces");
-        let (verdict, detail) = match &difference {
-            Some(difference) => (Outcome::Fail, difference.what.clone()),
-            None if is_interrupted => (Outcome::Unknown, same),
-            None => (Outcome::Pass, same),
-        };
+        let follows = follows_model(
+            difference.as_ref().map(|found| found.what.as_str()),
+            is_interrupted,
+            steps,
+            done,
+        );
+        let covered = if is_covered { transitions } else { 0 };
+        let [done, all, transitions] = [done, all, transitions].map(|count| grouped(count as u64));
+        let detail =
+            format!("{done} of {all} traces, which together cover all {transitions} transitions with {settings}");
+        let title = "Every transition of the model was taken";
         let properties = vec![
-            safety("store-follows-model", "The store matches the model", verdict, detail),
-            coverage(
-                "transitions-taken",
-                "Every transition of the model was taken",
-                if is_covered { Outcome::Pass } else { Outcome::Vacuous },
-                format!("{done} of {all} traces, which together cover all {transitions} transitions with {settings}"),
-            ),
+            follows,
+            BuiltIn::ModelCoverage.named("transitions-taken", title, Assessment::counted(covered, detail)),
         ];
         let report = ReportWithoutHistory {
             name: "explore",
@@ -110,6 +109,19 @@ impl Replay {
     }
 }
 
+fn follows_model(difference: Option<&str>, is_interrupted: bool, steps: usize, traces: usize) -> Property {
+    let same = format!(
+        "the store matched the model in {} steps on {} traces",
+        grouped(steps as u64),
+        grouped(traces as u64)
+    );
+    BuiltIn::StoreFollowsModel.property(match difference {
+        Some(difference) => Assessment::violated(difference),
+        None if is_interrupted => Assessment::undecided(same),
+        None => Assessment::counted(steps, same),
+    })
+}
+
 fn finding(difference: &Difference) -> Finding {
     let sentence = format!(
         "The store differs from the model after {}: {}",
@@ -119,5 +131,17 @@ fn finding(difference: &Difference) -> Finding {
     Finding {
         context: format!("Trace: {}.", in_one_line(&difference.trace)),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replay_without_steps_shows_nothing() {
+        let cases = [(None, 4), (Some("n1 has another term"), 4), (None, 0)];
+        BuiltIn::StoreFollowsModel
+            .assert_both_sides(cases.map(|(difference, steps)| follows_model(difference, false, steps, 1)));
     }
 }

@@ -11,12 +11,12 @@ use tribunal_exploration::{
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::text::plural;
 use tribunal_history::{
-    AnomalyClass, Finding, LogIndex, MemberId, NodeId, Outcome, Picture, Property, Sequence, SequenceStep, Term,
+    AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Property, Sequence, SequenceStep, Term,
 };
 
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
-use crate::verdict::{coverage, safety};
+use crate::verdict::{Assessment, BuiltIn, measurement};
 
 /// Why the exploration of a layer ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -210,32 +210,26 @@ fn checked(invariant: Invariant, parts: &[LayerResult]) -> Property {
     });
     let about: Vec<&LayerResult> = parts.iter().filter(speaks).collect();
     let states: u64 = about.iter().map(|part| part.explored.progress.distinct).sum();
-    let (verdict, detail) = if let Some((part, violation)) = broken {
+    let assessment = if let Some((part, violation)) = broken {
         let steps = violation.steps.len();
-        (
-            Outcome::Fail,
-            format!(
-                "violated after {steps} ({})",
-                part.settings,
-                steps = plural(steps, "step")
-            ),
-        )
+        Assessment::violated(format!(
+            "violated after {steps} ({})",
+            part.settings,
+            steps = plural(steps, "step")
+        ))
     } else if about.is_empty() {
-        (Outcome::Vacuous, "not part of this search".to_owned())
+        Assessment::untested("not part of this search".to_owned())
     } else if about.iter().all(|part| part.is_done()) {
         let what = if about.iter().any(|part| part.traces.is_some()) {
             format!("after each of {} random steps", grouped(states))
         } else {
             format!("in all {} states", grouped(states))
         };
-        (Outcome::Pass, what)
+        Assessment::counted(states, what)
     } else {
-        (
-            Outcome::Unknown,
-            format!("no violation in the first {} states", grouped(states)),
-        )
+        Assessment::undecided(format!("no violation in the first {} states", grouped(states)))
     };
-    safety(invariant.id(), invariant.title(), verdict, detail)
+    BuiltIn::ModelInvariant.named(invariant.id(), invariant.title(), assessment)
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
@@ -250,33 +244,31 @@ fn reached(part: &LayerResult) -> Property {
     let states = grouped(explored.progress.distinct);
     if let Some(traces) = part.traces {
         let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.settings);
-        return coverage("walked", "Random traces were explored", Outcome::Pass, detail);
+        return measurement("walked", "Random traces were explored", detail);
     }
-    let (verdict, detail) = if explored.is_complete && !never.is_empty() {
-        (
-            Outcome::Fail,
-            format!(
-                "the bounds are too small; these situations never occurred: {}",
-                never.join("; ")
-            ),
-        )
+    let assessment = if explored.is_complete && !never.is_empty() {
+        Assessment::untested(format!(
+            "the bounds are too small; these situations never occurred: {}",
+            never.join("; ")
+        ))
+        .required()
     } else if explored.is_complete {
-        (
-            Outcome::Pass,
+        Assessment::counted(
+            explored.progress.distinct,
             format!(
                 "all {states} states with {}, up to {} steps",
                 part.settings, explored.progress.depth
             ),
         )
     } else {
-        let (verdict, why) = match part.stopped {
-            Some(stopped) => (Outcome::Unknown, stopped.to_string()),
-            None => (Outcome::Vacuous, "stopped at the first violation".to_owned()),
-        };
-        (verdict, format!("{why}, after {states} states ({})", part.settings))
+        let after = format!("after {states} states ({})", part.settings);
+        match part.stopped {
+            Some(stopped) => Assessment::undecided(format!("{stopped}, {after}")),
+            None => Assessment::untested(format!("stopped at the first violation, {after}")),
+        }
     };
     let title = format!("Exhaustive search ({})", part.name);
-    coverage(&format!("explored-{}", part.name), &title, verdict, detail)
+    BuiltIn::ModelCoverage.named(&format!("explored-{}", part.name), &title, assessment)
 }
 
 /// Describes a violation. If exactly one leader lacks an entry, it names that leader.
@@ -384,5 +376,41 @@ fn picture(state: &State, nodes: u8) -> Picture {
         term: (committed.last() > 0).then(|| Term(u64::from(committed.last_term()))),
         chain: None,
         members: (0..nodes).map(member).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invariant_needs_states_and_a_layer_needs_its_situations() {
+        let invariant = Invariant::AcknowledgedOnQuorum;
+        let layer = |distinct, is_violated: bool| LayerResult {
+            name: "members",
+            settings: Settings {
+                has_writes: true,
+                ..tribunal_exploration::Layer::Members.settings()
+            },
+            explored: SearchResult {
+                progress: Progress {
+                    distinct,
+                    generated: distinct,
+                    depth: 1,
+                    took: Duration::ZERO,
+                },
+                is_complete: true,
+                violations: Vec::from_iter(is_violated.then_some(Counterexample {
+                    invariant,
+                    steps: Vec::new(),
+                })),
+                happened: vec![("a leader is elected", distinct > 1)],
+            },
+            stopped: None,
+            traces: None,
+        };
+        let layers = [layer(9, false), layer(9, true), layer(0, false)];
+        BuiltIn::ModelInvariant.assert_both_sides(layers.map(|layer| checked(invariant, &[layer])));
+        BuiltIn::ModelCoverage.assert_both_sides([9, 1].map(|states| reached(&layer(states, false))));
     }
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, foreign_nodes, validate};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, Incarnation, Outcome, Property};
+use tribunal_history::{AnomalyClass, Finding, Incarnation, Property};
 
 use crate::backend::Test;
 use crate::backend::simulation::{record, run as simulated};
@@ -21,7 +21,7 @@ use crate::output::report::ReportWithoutHistory;
 use crate::support::threads::{lock, on_threads};
 use crate::support::{grouped, nanos};
 use crate::verdict::outcome::outcome;
-use crate::verdict::{coverage, safety};
+use crate::verdict::{Assessment, BuiltIn};
 
 /// The result for a run: its explained events, or why they could not be checked.
 type RunResult = Result<ValidationResult, EvidenceError>;
@@ -246,13 +246,13 @@ fn line(result: &RunResult) -> String {
 }
 
 fn of_run(name: &str, result: &RunResult) -> Property {
-    let verdict = match result {
-        Err(_) => Outcome::Unknown,
-        Ok(validated) if validated.unexplained > 0 => Outcome::Fail,
-        Ok(_) => Outcome::Pass,
+    let assessment = match result {
+        Err(_) => Assessment::undecided(line(result)),
+        Ok(validated) if validated.unexplained > 0 => Assessment::violated(line(result)),
+        Ok(validated) => Assessment::counted(validated.events, line(result)),
     };
     let id = format!("explained-in-{name}").replace(['/', ' '], "-");
-    safety(&id, &format!("Evidence of {name}"), verdict, line(result))
+    BuiltIn::EvidenceExplained.named(&id, &format!("Evidence of {name}"), assessment)
 }
 
 fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_interrupted: bool) -> Property {
@@ -262,14 +262,13 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_i
     let first = results
         .iter()
         .find_map(|(name, result)| Some((name, result.as_ref().ok()?.first.as_ref()?)));
-    let (verdict, detail) = match (first, unknown) {
-        (Some((name, first)), _) => (Outcome::Fail, format!("{name}: {}", sentence(first))),
-        (None, Some((name, why))) => (Outcome::Unknown, format!("{name} was not checked: {why}")),
-        (None, None) if is_interrupted => (
-            Outcome::Unknown,
-            format!("interrupted after {}", plural(results.len(), "run")),
-        ),
-        (None, None) if all.events == 0 => (Outcome::Vacuous, "no node recorded any event".to_owned()),
+    let assessment = match (first, unknown) {
+        (Some((name, first)), _) => Assessment::violated(format!("{name}: {}", sentence(first))),
+        (None, Some((name, why))) => Assessment::undecided(format!("{name} was not checked: {why}")),
+        (None, None) if is_interrupted => {
+            Assessment::undecided(format!("interrupted after {}", plural(results.len(), "run")))
+        }
+        (None, None) if all.events == 0 => Assessment::untested("no node recorded any event".to_owned()),
         (None, None) => {
             let runs = results.len();
             let lost = match all.perhaps {
@@ -282,18 +281,13 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_i
             } else {
                 format!("{} runs", grouped(runs as u64))
             };
-            (
-                Outcome::Pass,
+            Assessment::counted(
+                all.events,
                 format!("the model explains all {events} events of {of}{lost}"),
             )
         }
     };
-    safety(
-        "evidence-explained",
-        "The model explains every event that the nodes recorded",
-        verdict,
-        detail,
-    )
+    BuiltIn::EvidenceExplained.property(assessment)
 }
 
 fn taken(all: &ValidationResult) -> Property {
@@ -303,11 +297,13 @@ fn taken(all: &ValidationResult) -> Property {
         .iter()
         .map(|(action, count)| format!("{action} {}", grouped(*count)))
         .collect();
-    coverage(
+    BuiltIn::ModelCoverage.named(
         "actions-taken",
         "Every action of the model was taken",
-        if is_all { Outcome::Pass } else { Outcome::Vacuous },
-        format!("{}; {}", describe_coverage(all), counts.join(", ")),
+        Assessment::counted(
+            if is_all { all.events } else { 0 },
+            format!("{}; {}", describe_coverage(all), counts.join(", ")),
+        ),
     )
 }
 
@@ -417,6 +413,17 @@ mod tests {
             "n2 reported a step that the model does not allow (event 6 of incarnation 0): n2 is the leader of term 1, \
              but it was not a candidate in term 1"
         );
+
+        let whole = validate_files(&[
+            ("n1-0.bin", file(&events_of(1, 0))),
+            ("n2-0.bin", file(&events_of(2, 0))),
+        ]);
+        BuiltIn::EvidenceExplained.assert_both_sides([whole, validated, Ok(ValidationResult::default())].map(
+            |result| {
+                let all = result.as_ref().expect("readable").clone();
+                explained(&[("run".to_owned(), result)].into(), &all, false)
+            },
+        ));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Fault, NodeId, Outcome, Property, Select};
+use tribunal_history::{Fault, NodeId, Property, Select};
 use tribunal_nemesis::{Effect, Target as _};
 use tribunal_proto::etcdserverpb::PutRequest;
 use tribunal_reports::plural;
@@ -28,10 +28,10 @@ use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolE
 
 use crate::output::report::ReportWithoutHistory;
 use crate::output::run_dir::RunDir;
-use crate::support::STAMP;
 use crate::support::threads::block_on_until;
+use crate::support::{STAMP, counted};
 use crate::verdict::outcome::outcome;
-use crate::verdict::safety;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Time limit for a majority to elect a leader and acknowledge a write, on a busy machine too.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
@@ -159,29 +159,27 @@ async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow
     }
     target.heal().await?;
     shut_down(cluster).await?;
-    let (too_few, needed) = (living.len(), living.len() + 1);
+    Ok(quorum_size(nodes.into(), living.len(), quorum.silence))
+}
+
+/// Returns the property for a cluster that stopped acknowledging writes once only `too_few` nodes were running.
+fn quorum_size(nodes: usize, too_few: usize, silence: Duration) -> Property {
+    let majority = nodes / 2 + 1;
+    let needed = counted(too_few + 1, "node");
+    let acknowledged = nodes - too_few;
     let silent = |time| format!("within {} with {too_few} running", humantime::format_duration(time));
-    let (verdict, detail) = match needed.cmp(&usize::from(majority)) {
-        Ordering::Equal if nodes == 1 => (Outcome::Pass, "acknowledged by the only node".to_owned()),
-        Ordering::Equal => (
-            Outcome::Pass,
-            format!(
-                "acknowledged with {needed} running, but not {}",
-                silent(quorum.silence),
-                needed = plural(needed as u64, "node")
-            ),
+
+    let assessment = match (too_few + 1).cmp(&majority) {
+        Ordering::Equal if nodes == 1 => Assessment::counted(acknowledged, "acknowledged by the only node".to_owned()),
+        Ordering::Equal => Assessment::counted(
+            acknowledged,
+            format!("acknowledged with {needed} running, but not {}", silent(silence)),
         ),
-        Ordering::Less => (
-            Outcome::Fail,
-            format!(
-                "acknowledged with only {needed} running",
-                needed = plural(needed as u64, "node")
-            ),
-        ),
-        Ordering::Greater => (Outcome::Fail, format!("not acknowledged {}", silent(SERVES_WITHIN))),
+        Ordering::Less => Assessment::violated(format!("acknowledged with only {needed} running")),
+        Ordering::Greater => Assessment::violated(format!("not acknowledged {}", silent(SERVES_WITHIN))),
     };
-    let title = format!("With {}, a write needs {majority}", plural(nodes.into(), "node"));
-    Ok(safety(&format!("quorum-of-{nodes}"), &title, verdict, detail))
+    let title = format!("With {}, a write needs {majority}", counted(nodes, "node"));
+    BuiltIn::QuorumSize.named(&format!("quorum-of-{nodes}"), &title, assessment)
 }
 
 /// Stops a cluster. A failure of Tribunal's own parts is an error, because it would explain a missing quorum.
@@ -209,4 +207,18 @@ async fn is_acknowledged(world: &ProcessWorld<'_>, living: &[NodeId], within: Du
         ToolRuntime::sleep(Duration::from_millis(20)).await;
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quorum_must_be_exactly_a_majority() {
+        for wrong in [0, 2, 3] {
+            let cases = [(3, 1), (3, wrong), (0, 0)];
+            BuiltIn::QuorumSize
+                .assert_both_sides(cases.map(|(nodes, too_few)| quorum_size(nodes, too_few, SERVES_WITHIN)));
+        }
+    }
 }

@@ -19,7 +19,7 @@ use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::text::plural;
-use tribunal_history::{Direction, Fault, NodeId, Outcome, Property, Select};
+use tribunal_history::{Direction, Fault, NodeId, Property, Select};
 use tribunal_nemesis::Target as _;
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_workload::{Call, Client as _, Response};
@@ -27,7 +27,7 @@ use tribunal_world::World as _;
 use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
 use crate::support::grouped;
-use crate::verdict::safety;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;
@@ -95,20 +95,33 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
     } else {
         "kept by the operating system"
     };
-    let (verdict, detail) = match failure {
-        Some(failure) => failure,
-        None if written.is_empty() => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
-        None => (
-            Outcome::Pass,
-            format!(
-                "each of the {majorities} majorities has all {} acknowledged writes; unsynced data was {image}",
-                grouped(written.len() as u64)
-            ),
+    Ok(recalled(
+        nodes.len(),
+        failure.map_or(Ok(majorities), Err),
+        written.len(),
+        image,
+    ))
+}
+
+/// Returns the property, given the number of majorities that have all `writes`, or the problem with one of them.
+fn recalled(nodes: usize, majorities: Result<u64, Assessment>, writes: usize, unsynced: &str) -> Property {
+    let assessment = match majorities {
+        Err(problem) => problem,
+        Ok(count) => Assessment::unrefuted(
+            writes,
+            |writes| {
+                format!(
+                    "each of the {count} majorities has all {writes} acknowledged writes; unsynced data was {unsynced}"
+                )
+            },
+            "no write was acknowledged",
         ),
     };
-    let nodes = nodes.len();
-    let title = format!("With {nodes} nodes, any {size} of them have all acknowledged writes");
-    Ok(safety(&format!("majority-recall-of-{nodes}"), &title, verdict, detail))
+    let title = format!(
+        "With {nodes} nodes, any {} of them have all acknowledged writes",
+        nodes / 2 + 1
+    );
+    BuiltIn::MajorityRecall.named(&format!("majority-recall-of-{nodes}"), &title, assessment)
 }
 
 /// Writes one key after the other until `is_over` is set, and returns the acknowledged writes.
@@ -184,11 +197,7 @@ async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()
 }
 
 /// Reads every key through each of these nodes, and returns why the majority fails the test, if it does.
-async fn verify(
-    world: &ProcessWorld<'_>,
-    majority: &[NodeId],
-    written: &AcknowledgedWrites,
-) -> Result<(), (Outcome, String)> {
+async fn verify(world: &ProcessWorld<'_>, majority: &[NodeId], written: &AcknowledgedWrites) -> Result<(), Assessment> {
     let names = majority.iter().join(", ");
     let begun = Instant::now();
     for node in majority {
@@ -202,7 +211,7 @@ async fn verify(
                     "{names} did not serve requests without the other nodes: no read on {node} succeeded \
                          within {seconds} s"
                 );
-                return Err((Outcome::Unknown, detail));
+                return Err(Assessment::undecided(detail));
             }
             ToolRuntime::sleep(Duration::from_millis(50)).await;
         };
@@ -219,7 +228,7 @@ async fn verify(
                 lost = grouped(lost),
                 all = plural(all, "acknowledged write")
             );
-            return Err((Outcome::Fail, detail));
+            return Err(Assessment::violated(detail));
         }
     }
     Ok(())
@@ -284,5 +293,16 @@ mod tests {
         assert_eq!(of_three, [[1, 2], [1, 3], [2, 3]]);
         assert_eq!(combinations(&nodes, 3).len(), 10);
         assert_eq!(combinations(&nodes[..1], 1).len(), 1);
+    }
+
+    #[test]
+    fn recall_needs_acknowledged_writes() {
+        let cases = [
+            (Ok(3), 9),
+            (Err(Assessment::violated("n1 and n2 lack a write")), 9),
+            (Ok(3), 0),
+        ];
+        BuiltIn::MajorityRecall
+            .assert_both_sides(cases.map(|(majorities, writes)| recalled(3, majorities, writes, "lost")));
     }
 }

@@ -7,6 +7,7 @@
 mod compat;
 pub(crate) mod file;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +17,11 @@ use tribunal_history::{AnomalyClass, Report};
 
 pub use self::compat::{BUGS, Bug};
 pub use self::file::Case;
+use crate::backend::Test;
+use crate::batch::{StopRule, in_turn};
 use crate::commands::TestRunner;
+use crate::config::resolve::Selection;
+use crate::config::settings::CoverageFlags;
 use crate::config::{Registry, RunConfig};
 use crate::support::program::program;
 
@@ -35,6 +40,8 @@ pub struct Search {
     pub seed: u64,
     /// Directory for run directories.
     pub runs_dir: PathBuf,
+    /// The gaps in their coverage that the runs may have.
+    pub coverage: CoverageFlags,
 }
 
 impl Default for Search {
@@ -44,6 +51,7 @@ impl Default for Search {
             silence: Duration::from_secs(60),
             seed: 1,
             runs_dir: "runs".into(),
+            coverage: CoverageFlags::default(),
         }
     }
 }
@@ -106,34 +114,36 @@ impl Search {
         runner: &mut dyn TestRunner,
         mut is_decided: impl FnMut(&Report, Duration) -> bool,
     ) -> anyhow::Result<bool> {
-        let (mut used, mut seed) = (Duration::ZERO, self.seed);
         let limit = case.time_limit.map_or(budget, |limit| limit.min(budget));
-        loop {
-            let own = [
-                format!("--system={system}"),
-                format!("--seed={seed}"),
-                format!("--time-limit={}s", limit.as_secs().max(1)),
-                format!("--name=rediscover-{}", case.issue),
-                "--no-sensitivity".to_owned(),
-            ];
-            let words = case
-                .words()
-                .chain(own)
-                .chain(fail_fast.then(|| "--fail-fast".to_owned()));
-            let mut settings = RunConfig::parse_overriding(words.map(Into::into))?;
-            settings.write_into(self.runs_dir.clone());
-            let mut test = settings.test(&Registry::default())?;
+        let mut config = RunConfig {
+            system: Some(system.to_owned()),
+            time_limit: Some(Duration::from_secs(limit.as_secs().max(1))),
+            name: format!("rediscover-{}", case.issue),
+            runs_dir: self.runs_dir.clone(),
+            no_sensitivity: true,
+            fail_fast,
+            ..RunConfig::parse_overriding(case.words().map(Into::into))?
+        };
+        config.allow_untested.extend(&self.coverage.allow_untested);
+
+        // A crash may be another bug than the one that is looked for.
+        let selection = Selection {
+            outlasts_crashes: true,
+            ..Selection::default()
+        };
+        let mut used = Duration::ZERO;
+        let is_over = Cell::new(false);
+        let seeds = std::iter::successors(Some(self.seed), |seed| Some(seed.wrapping_add(SEED_STEP)));
+        let totals = in_turn(seeds.take_while(|_| !is_over.get()), StopRule::Never, |seed, _| {
+            let test = Test::new(&config.with_seed(*seed), &Registry::default(), &selection)?;
 
             // Only the affected release stops at a failure, and it is tested first.
-            let is_first_run = seed == self.seed && (fail_fast || case.affected.is_none());
-            if is_first_run {
-                for setting in settings.ignored_by(&test) {
+            if *seed == self.seed && (fail_fast || case.affected.is_none()) {
+                for setting in config.ignored_by(&test) {
                     runner.status(&format!("warning: {}: {setting}", case.name));
                 }
             }
 
-            // A crash may be another bug than the one that is looked for.
-            test.spec.checks.stops_at_crash = false;
             runner.status(&format!(
                 "{} on {system}: {} run {}",
                 case.name,
@@ -142,18 +152,15 @@ impl Search {
             ));
             let (report, dir) = runner.run(test)?;
             runner.status(&format!("{}: {}", report.verdict.headline, dir.display()));
-            if report.verdict.outcome == RunOutcome::Interrupted {
-                return Ok(false);
-            }
             let is_decided = is_decided(&report, used);
+
             // A cluster that does not start uses no time.
             let is_broken = report.verdict.outcome == RunOutcome::HarnessError;
             used += Duration::from_nanos(report.run.duration_ns).max(limit * u32::from(is_broken));
-            if is_decided || used >= budget || case.time_limit.is_none() {
-                return Ok(true);
-            }
-            seed = seed.wrapping_add(SEED_STEP);
-        }
+            is_over.set(is_decided || used >= budget || case.time_limit.is_none());
+            anyhow::Ok(report.verdict.outcome)
+        })?;
+        Ok(totals.count(RunOutcome::Interrupted) == 0)
     }
 }
 

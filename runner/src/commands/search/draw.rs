@@ -11,11 +11,17 @@ use serde::{Deserialize, Serialize};
 use tribunal_world_process::DiskMode;
 
 use super::aim;
+use super::required::Exercised;
 use super::space::{FaultChoice, SearchSpace};
 use crate::backend::Test;
+use crate::config::capabilities::Defaults;
+use crate::config::resolve::Selection;
 use crate::config::search_table::Assumption;
 use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
 use crate::config::{Registry, RunConfig};
+
+/// Length of a test in which each of the default faults has a turn.
+const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
 
 /// Number of operations that must succeed in a test with triggers.
 const TRIGGERED_OK_MIN: u64 = 40;
@@ -58,9 +64,7 @@ impl SearchSpace {
     pub fn draw(&self, case: usize, seed: u64) -> TestSettings {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(case as u64);
-        let mut config = self.base.with_seed(seed);
-        config.name.clone_from(&self.strategies[case].name);
-        (config.fail_fast, config.no_sensitivity) = (true, true);
+        let mut config = self.plain_config(case, seed);
         // The choices that matter most take turns, so that a short search reaches each of them.
         let round = seed / self.shards;
         let turn = (round + case as u64) % self.workloads.len() as u64;
@@ -75,6 +79,49 @@ impl SearchSpace {
         self.draw_load(&mut config, choice, rng);
         let options = self.draw_cluster(&mut config, choice, rng);
         TestSettings { config, options }
+    }
+
+    fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
+        RunConfig {
+            name: self.strategies[case].name.clone(),
+            fail_fast: true,
+            no_sensitivity: true,
+            ..self.base.with_seed(seed)
+        }
+    }
+
+    /// Returns a test like a default run, with the faults and the workload that a pass still needs.
+    pub fn broad(&self, case: usize, seed: u64, exercised: &Exercised) -> TestSettings {
+        let mut faults = BTreeSet::new();
+        for names in self.required.missing_faults(exercised).into_values() {
+            let mut possible = names.iter().filter(|name| self.faults.contains(name));
+            let usual = possible
+                .clone()
+                .filter(|name| Defaults::default().nemesis.split(',').contains(name.as_str()))
+                .collect_vec();
+            faults.extend(possible.next().filter(|_| usual.is_empty()));
+            faults.extend(usual);
+        }
+
+        let mut config = self.plain_config(case, seed);
+        let missing = self.required.missing_workloads(exercised);
+        config.workload = missing.first().copied().or(self.workloads.first()).cloned();
+        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
+        if self.varies_disk {
+            let may_lose_power = !self.forbidden.contains(&Assumption::PowerFailures);
+            let needs_disk = faults.iter().any(|name| *name == "kill" || needs_volatile_disk(name));
+            let disk = if may_lose_power && needs_disk {
+                DiskMode::Volatile
+            } else {
+                DiskMode::Real
+            };
+            config.disk = Some(disk.name().to_owned());
+        }
+        config.nemesis = Some(fault_list(faults.into_iter()));
+        TestSettings {
+            config,
+            options: Vec::new(),
+        }
     }
 
     fn draw_faults(&self, config: &mut RunConfig, choice: &FaultChoice, round: u64, rng: &mut ChaCha8Rng) {
@@ -215,8 +262,7 @@ impl SearchSpace {
             let separator = if config.system().contains(':') { ',' } else { ':' };
             config.system = Some(format!("{}{separator}{}", config.system(), settings.options.join(",")));
         }
-        let mut test = config.test(&Registry::default())?;
-        test.spec.omit_ignored_flags();
+        let test = Test::new(&config, &Registry::default(), &Selection::generated())?;
         let spec = &test.spec;
         let applicable = crate::config::nemesis::schedule::plan(spec).applicable();
         if let Some(kind) = spec.nemesis.kinds.difference(&applicable).next() {

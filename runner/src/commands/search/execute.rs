@@ -1,16 +1,11 @@
-//! Runs the tests of a search, several at a time, until the budget ends.
+//! The tests of a search as a batch: which one comes next, and what its result adds.
 #![expect(clippy::disallowed_methods, reason = "the budget of a search is real time")]
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Sender};
-use std::thread::{self, Scope};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use tribunal_history::campaign::{CampaignRun, FailingRun, Failure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{PropertyClass, Report};
@@ -23,15 +18,12 @@ use super::reduce::Reduction;
 use super::room::JobLimit;
 use super::{Search, fingerprint, journal};
 use crate::backend::Test;
-use crate::commands::campaigns::folder::RUNS_DIR;
-use crate::commands::campaigns::{Results, harness_error, remove_empty_case_dirs, run_record};
-use crate::execution::Quiet;
+use crate::batch::folder::RUNS_DIR;
+use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
+use crate::batch::results::Results;
+use crate::batch::{Batch, Ended, StopRule, TestSource};
 use crate::execution::triggers::PointHistory;
-use crate::support::threads::{STACK_BYTES, block_on, until_set};
-use crate::verdict::outcome::ExitPolicy;
-
-/// Time between two checks for room.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::verdict::BuiltIn;
 
 /// Time that a test is assumed to take besides its time limit, until one was measured.
 const OVERHEAD: Duration = Duration::from_secs(3);
@@ -49,7 +41,7 @@ const FOLLOW_UP_SHARE: f64 = 0.2;
 const DIRS_PER_FAILURE: u32 = 3;
 
 /// The search gives up if this many tests end with a harness error before any has worked.
-const BROKEN_STARTS_MAX: u32 = 3;
+const BROKEN_STARTS_MAX: u64 = 3;
 
 /// Progress of a search.
 #[derive(Clone, Copy, Debug)]
@@ -68,22 +60,15 @@ pub enum SearchEvent<'a> {
     },
 }
 
-/// A test that has ended.
-struct Finished {
-    drawn: DrawnTest,
-    /// The index of the reduction that asked for it; `None` for a drawn test.
-    reduction: Option<usize>,
-    result: anyhow::Result<(Report, PathBuf)>,
-    took: Duration,
-}
+/// A test, with the index of the reduction that asked for it, if one did.
+type SearchTest = (DrawnTest, Option<usize>);
 
-struct Execution<'a> {
+struct SearchSource<'a> {
     search: &'a Search,
     results: &'a mut Results,
     journal: Journal,
     on_event: &'a dyn Fn(SearchEvent<'_>),
     order: TestOrder,
-    points: PointHistory,
     /// The crash points that this process has written to the journal.
     journaled_points: BTreeMap<String, bool>,
     reductions: Vec<Reduction>,
@@ -98,9 +83,7 @@ struct Execution<'a> {
     /// Numbers of tests that this process has started.
     drawn: u32,
     follow_ups: u32,
-    running: usize,
-    /// Number of tests with a harness error; `None` once a test has worked.
-    broken_starts: Option<u32>,
+    limit: JobLimit,
 }
 
 impl Search {
@@ -125,17 +108,17 @@ impl Search {
             .collect();
         let mut journal = Journal::open(&dir)?;
         journal.append(Entry::Space(self.space.features()))?;
+        journal.append(Entry::Required(self.space.required.clone()))?;
         let mut seen = BTreeMap::new();
         for id in earlier.iter().flat_map(|test| &test.failures) {
             *seen.entry(id.clone()).or_default() += 1;
         }
-        let mut execution = Execution {
+        let mut source = SearchSource {
             search: self,
             results,
             journal,
             on_event,
             order: TestOrder::new(self, &earlier),
-            points: PointHistory::default(),
             journaled_points: BTreeMap::new(),
             reductions: Vec::new(),
             seen,
@@ -145,78 +128,41 @@ impl Search {
             tests: earlier.len() as u64,
             drawn: 0,
             follow_ups: 0,
-            running: 0,
-            broken_starts: Some(0),
+            limit: JobLimit::new(),
         };
-        let stop = Arc::new(AtomicBool::new(false));
-        let ended = thread::scope(|scope| {
-            let ended = execution.dispatch(scope, interrupted, &stop);
-            // After an error, the tests in progress undo their faults and end.
-            stop.store(true, Ordering::SeqCst);
-            ended
+
+        let batch = Batch {
+            budget: Some(self.budget.saturating_sub(source.used_before)),
+            stop: if self.space.base.fail_fast {
+                StopRule::AbortAtViolation
+            } else {
+                StopRule::Never
+            },
+            broken_starts_max: Some(BROKEN_STARTS_MAX),
+            interrupted,
+        };
+        let points = PointHistory::default();
+        let ended = batch.run(&mut source, |(drawn, reduction), abort| {
+            // A follow-up measures what its command does alone.
+            let test = Test {
+                crash_points: reduction.is_none().then(|| points.clone()),
+                ..drawn.test.clone()
+            };
+            test.run_until(abort)
         });
         remove_empty_case_dirs(&dir.join(RUNS_DIR), &self.plan);
-        ended
+        ended.map(drop)
     }
 }
 
-impl Execution<'_> {
-    fn dispatch<'s>(
-        &mut self,
-        scope: &'s Scope<'s, '_>,
-        interrupted: &AtomicBool,
-        stop: &Arc<AtomicBool>,
-    ) -> anyhow::Result<()> {
-        let ((sender, finished), mut limit) = (mpsc::channel(), JobLimit::new());
-        let mut is_idle = false;
-        loop {
-            let has_failed = self.search.space.base.fail_fast && !self.reductions.is_empty();
-            if interrupted.load(Ordering::SeqCst) || has_failed || self.broken_starts >= Some(BROKEN_STARTS_MAX) {
-                stop.store(true, Ordering::SeqCst);
-            }
-            let jobs = self.search.jobs.unwrap_or_else(|| limit.current(self.running));
-            // The system's `build` command must not run twice at once on an empty cache, so the first test is alone.
-            let jobs = if self.search.space.has_build && self.overheads.is_empty() {
-                1
-            } else {
-                jobs
-            };
-            if !stop.load(Ordering::SeqCst) && !is_idle && self.running < jobs {
-                match self.next()? {
-                    Some((drawn, reduction)) => {
-                        self.start(scope, drawn, reduction, sender.clone(), Arc::clone(stop))?;
-                        continue;
-                    }
-                    // Only the end of a test can make another one possible.
-                    None => is_idle = true,
-                }
-            }
-            if self.running == 0 {
-                return Ok(());
-            }
-            if let Ok(test) = finished.recv_timeout(POLL_INTERVAL) {
-                (self.running, is_idle) = (self.running - 1, false);
-                self.finish(test)?;
-            }
-        }
-    }
+impl TestSource for SearchSource<'_> {
+    type Test = SearchTest;
+    type Output = anyhow::Result<(Report, PathBuf)>;
+    type Error = anyhow::Error;
 
-    fn elapsed(&self) -> Duration {
-        self.used_before + self.began.elapsed()
-    }
-
-    /// Returns the median of the time that tests take besides their time limit.
-    fn overhead(&self) -> Duration {
-        self.overheads
-            .get(self.overheads.len() / 2)
-            .copied()
-            .unwrap_or(OVERHEAD)
-    }
-
-    /// Returns the next test and its reduction, or `None` if none fits into the budget.
-    fn next(&mut self) -> anyhow::Result<Option<(DrawnTest, Option<usize>)>> {
+    fn next(&mut self, time_left: Duration) -> anyhow::Result<Option<SearchTest>> {
         let (space, overhead) = (&self.search.space, self.overhead());
-        let room = self.search.budget.saturating_sub(self.elapsed() + overhead);
+        let room = time_left.saturating_sub(overhead);
         let is_first = self.tests == 0 && self.drawn == 0;
         let time_limit_min = space.time_limit_min().max(TIME_LIMIT_MIN);
         if room < space.base.time_limit.unwrap_or(time_limit_min) && !is_first {
@@ -241,9 +187,10 @@ impl Execution<'_> {
         let fit = |mut settings: TestSettings| {
             let drawn = settings.config.time_limit.map(|time| time.max(shortest).min(longest));
             settings.config.time_limit = space.base.time_limit.or(drawn);
+            self.results.prepare(&mut settings.config);
             settings
         };
-        match self.order.next(self.search, &fit) {
+        match self.order.next(self.search, room < self.search.budget / 2, &fit) {
             Ok(drawn) => {
                 self.drawn += 1;
                 Ok(Some((drawn, None)))
@@ -254,41 +201,13 @@ impl Execution<'_> {
         }
     }
 
-    fn start<'s>(
-        &mut self,
-        scope: &'s Scope<'s, '_>,
-        drawn: DrawnTest,
-        reduction: Option<usize>,
-        sender: Sender<Finished>,
-        stop: Arc<AtomicBool>,
-    ) -> anyhow::Result<()> {
-        let mut test = drawn.test.clone();
-        test.spec.config.runs_dir = self.results.path().join(RUNS_DIR);
-        // A follow-up measures what its command does alone.
-        test.crash_points = reduction.is_none().then(|| self.points.clone());
-        let work = move || {
-            let began = Instant::now();
-            let result = catch_unwind(AssertUnwindSafe(|| run(&test, stop)));
-            let result = result.unwrap_or_else(|_| Err(anyhow::anyhow!("tribunal panicked; see its standard error")));
-            // The receiver is gone only if the search has already failed with an error of its own.
-            let _ = sender.send(Finished {
-                drawn,
-                reduction,
-                result,
-                took: began.elapsed(),
-            });
-        };
-        let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
-        thread.context("cannot start a thread for a test")?;
-        self.running += 1;
-        Ok(())
-    }
-
-    fn finish(&mut self, finished: Finished) -> anyhow::Result<()> {
-        let Finished {
-            drawn, reduction, took, ..
-        } = finished;
-        let (mut run, observed, dir) = match finished.result {
+    fn finish(&mut self, ended: Ended<SearchTest, Self::Output>) -> anyhow::Result<Option<RunOutcome>> {
+        let Ended {
+            test: (drawn, reduction),
+            output,
+            took,
+        } = ended;
+        let (mut run, observed, dir) = match output {
             Ok((report, dir)) => {
                 let (failures, observed) = (fingerprint::failures(&report), Observed::read(&drawn, &report, &dir));
                 let inside = dir.strip_prefix(self.results.path()).ok().and_then(Path::to_str);
@@ -300,14 +219,20 @@ impl Execution<'_> {
         (run.case, run.seed, run.took_ms) = (drawn.case, drawn.test.seed(), took.as_millis() as u64);
         if run.outcome == RunOutcome::Interrupted {
             discard(dir, &mut run);
-            return Ok(());
+            return Ok(Some(run.outcome));
+        }
+
+        // A drawn trigger need not fire, and must not stand in for the user's own.
+        if drawn.settings.config.trigger != self.search.space.base.trigger {
+            run.properties.retain(|property| !BuiltIn::Triggers.is(property));
         }
         self.measure(&run, took.saturating_sub(drawn.test.time_limit()));
 
+        let unexpected = self.results.unexpected_failures(&run);
         let causes: Vec<Failure> = run
             .failures
             .iter()
-            .filter(|failure| failure.after.is_none())
+            .filter(|failure| failure.after.is_none() || unexpected.contains(&failure.id))
             .cloned()
             .collect();
         let has_new = causes.iter().any(|failure| !self.seen.contains_key(&failure.id));
@@ -336,12 +261,38 @@ impl Execution<'_> {
             failures: self.seen.len(),
             follow_ups: self.follow_ups,
         });
-        Ok(())
+        let is_accepted = run.outcome == RunOutcome::Violation && unexpected.is_empty();
+        Ok((!is_accepted).then_some(run.outcome))
+    }
+
+    fn jobs(&mut self, running: usize) -> usize {
+        let jobs = self.search.jobs.unwrap_or_else(|| self.limit.current(running));
+
+        // The system's `build` command must not run twice at once on an empty cache, so the first test is alone.
+        if self.search.space.has_build && self.overheads.is_empty() {
+            1
+        } else {
+            jobs
+        }
+    }
+}
+
+impl SearchSource<'_> {
+    fn elapsed(&self) -> Duration {
+        self.used_before + self.began.elapsed()
+    }
+
+    /// Returns the median of the time that tests take besides their time limit.
+    fn overhead(&self) -> Duration {
+        self.overheads
+            .get(self.overheads.len() / 2)
+            .copied()
+            .unwrap_or(OVERHEAD)
     }
 
     fn measure(&mut self, run: &CampaignRun, overhead: Duration) {
         match run.outcome {
-            RunOutcome::HarnessError => self.broken_starts = self.broken_starts.map(|count| count + 1),
+            RunOutcome::HarnessError => {}
             // A test that failed has ended early or waited for a timeout, so its time says little.
             RunOutcome::Violation if !self.overheads.is_empty() => {}
             outcome => {
@@ -352,7 +303,6 @@ impl Execution<'_> {
                 };
                 self.overheads
                     .insert(self.overheads.partition_point(|other| *other < overhead), overhead);
-                self.broken_starts = None;
             }
         }
     }
@@ -406,11 +356,6 @@ impl Execution<'_> {
             dir: run.dir.clone(),
         }
     }
-}
-
-fn run(test: &Test, stop: Arc<AtomicBool>) -> anyhow::Result<(Report, PathBuf)> {
-    let interrupt = Box::pin(async move { until_set(&stop).await });
-    block_on(test.run_processes(&ExitPolicy::default(), &Quiet, interrupt))
 }
 
 /// Removes the directory of a run.

@@ -10,7 +10,9 @@ use rand_chacha::ChaCha8Rng;
 use super::Search;
 use super::draw::{DrawnTest, TestFeature, TestSettings};
 use super::journal::TestEntry;
-use crate::commands::campaigns::cases::runs;
+use super::required::Exercised;
+use super::space::{FaultChoice, SearchSpace};
+use crate::batch::plan::runs;
 
 /// Number of draws in a row that may be skipped or invalid. The last valid one then runs anyway.
 const DRAWS_MAX: usize = 200;
@@ -18,12 +20,19 @@ const DRAWS_MAX: usize = 200;
 /// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
 const SKIP_MAX: f64 = 0.97;
 
+/// Number of tests that aim at what a pass needs. A fault that still has no effect probably never will.
+const BROAD_TESTS_MAX: u32 = 4;
+
 /// Chooses the next test.
 pub(super) struct TestOrder {
     /// For each strategy, the seeds that are left, the next one last.
     seeds: Vec<Vec<u64>>,
     /// For each strategy, the number of its turns so far.
     turns: Vec<u32>,
+    exercised: Exercised,
+    broad_tests: u32,
+    /// The strategy and the seed of the broad test in progress.
+    running_broad: Option<(usize, u64)>,
     risks: FailureRisks,
     rng: ChaCha8Rng,
 }
@@ -35,6 +44,9 @@ impl TestOrder {
         let mut order = Self {
             seeds: vec![Vec::new(); cases],
             turns: vec![0; cases],
+            exercised: Exercised::new(),
+            broad_tests: 0,
+            running_broad: None,
             risks: FailureRisks::default(),
             rng: ChaCha8Rng::seed_from_u64(search.plan.block),
         };
@@ -53,14 +65,46 @@ impl TestOrder {
 
     pub fn learn(&mut self, test: &TestEntry) {
         self.risks.add(&test.features, &test.failures);
+        self.running_broad.take_if(|running| *running == (test.case, test.seed));
+        for feature in &test.exercised {
+            *self.exercised.entry(feature.clone()).or_default() += 1;
+        }
+    }
+
+    /// Returns the strategy and the seed for a test of what a pass needs, if one is due. A search begins with such a
+    /// test, so that it never does worse than a default run. Late in its budget, it makes up for unlucky draws.
+    fn broad_turn(&mut self, space: &SearchSpace, is_late: bool) -> Option<(usize, u64)> {
+        let has_gap = !space.required.missing_faults(&self.exercised).is_empty()
+            || !space.required.missing_workloads(&self.exercised).is_empty();
+        let limit = if is_late { BROAD_TESTS_MAX } else { 1 };
+        if !has_gap || self.running_broad.is_some() || self.broad_tests >= limit {
+            return None;
+        }
+
+        let choices = || space.strategies.iter().map(|strategy| &strategy.faults);
+        let mixed = choices().position(|faults| matches!(faults, FaultChoice::Mixed));
+        let case = mixed.or_else(|| choices().position(|faults| matches!(faults, FaultChoice::Subset(_))))?;
+        self.broad_tests += 1;
+        Some((case, self.seeds[case].pop()?))
     }
 
     /// Returns the next test, with the changes that `adjust` makes to its settings.
     pub fn next(
         &mut self,
         search: &Search,
+        is_late: bool,
         adjust: &dyn Fn(TestSettings) -> TestSettings,
     ) -> anyhow::Result<DrawnTest> {
+        // If the broad test does not fit the user's settings, the drawn ones report why.
+        let space = &search.space;
+        if let Some((case, seed)) = self.broad_turn(space, is_late)
+            && let Ok(test) = space.resolve(case, adjust(space.broad(case, seed, &self.exercised)))
+        {
+            self.running_broad = Some((case, seed));
+            self.turns[case] += 1;
+            return Ok(test);
+        }
+
         let mut last = Err(anyhow!("the search has used all of its seeds; start another one"));
         for _ in 0..DRAWS_MAX {
             // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.

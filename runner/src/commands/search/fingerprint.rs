@@ -4,7 +4,9 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
 use tribunal_history::{PropertyClass, Report, log};
 
-use crate::commands::campaigns::failure;
+use crate::batch::failure;
+use crate::batch::matching::is_lost_write;
+use crate::verdict::BuiltIn;
 use crate::verdict::headline::EXIT_SEPARATOR;
 
 /// The last part of every ID. In a campaign, the requested faults stand there, and comparisons ignore them.
@@ -16,18 +18,31 @@ const WORDS_MAX: usize = 8;
 /// Returns the failures of a test.
 pub(super) fn failures(report: &Report) -> Vec<Failure> {
     let mut failures = failure::failures(report, ANY_FAULTS);
-    let crash = report.properties.iter().find(|property| property.id == "no-crash");
-    let Some((crash, failure)) = crash.zip(failures.iter_mut().find(|failure| failure.property == "no-crash")) else {
-        return failures;
-    };
-    let id = format!("no-crash/{}/{ANY_FAULTS}", crash_name(&crash.detail));
-    failure.id.clone_from(&id);
-    // A cluster that cannot start makes no progress either.
-    for failure in failures
-        .iter_mut()
-        .filter(|failure| failure.class == PropertyClass::Liveness)
-    {
-        failure.after = Some(id.clone());
+
+    // The final reads only confirm a loss that another check has described.
+    if failures.iter().any(|failure| is_lost_write(&failure.id)) {
+        failures.retain(|failure| failure.property != BuiltIn::Durability.id() || is_lost_write(&failure.id));
+    }
+
+    let exits = report.properties.iter().find(|property| BuiltIn::NoCrash.is(property));
+    let index = failures
+        .iter()
+        .position(|failure| failure.property == BuiltIn::NoCrash.id());
+    if let Some((exits, index)) = exits.zip(index) {
+        let crash = failures[index].clone();
+        let names = exits.detail.split(EXIT_SEPARATOR).map(crash_name).unique();
+        let ids = names.map(|name| format!("no-crash/{name}/{ANY_FAULTS}")).collect_vec();
+        failures.splice(
+            index..=index,
+            ids.iter().map(|id| Failure {
+                id: id.clone(),
+                after: ids.first().filter(|first| *first != id).cloned(),
+                ..crash.clone()
+            }),
+        );
+
+        // A node that has crashed makes no progress either.
+        failures.retain(|failure| failure.class != PropertyClass::Liveness);
     }
     failures
 }

@@ -12,11 +12,9 @@ use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
 
 use super::draw::TestFeature;
-use crate::commands::campaigns::folder::{
-    FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside, truncate_torn_line,
-};
-
-const FILE: &str = "search.jsonl";
+use super::required::Requirements;
+use crate::batch::folder::{FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside, truncate_torn_line};
+use crate::batch::resume::JOURNAL_FILE as FILE;
 
 /// A line of the journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,6 +22,7 @@ const FILE: &str = "search.jsonl";
 pub(crate) enum Entry {
     /// The features that the search can draw.
     Space(BTreeSet<TestFeature>),
+    Required(Requirements),
     Test(TestEntry),
     Smallest(SmallestTest),
 }
@@ -65,7 +64,8 @@ struct Line {
 
 impl Record for Line {
     const FORMAT: &'static str = "tribunal-search-entry";
-    const VERSION: u32 = 1;
+    const VERSION: u32 = 2;
+    const VERSION_MIN: u32 = 1;
 }
 
 /// The journal in a campaign's directory, open for writing.

@@ -15,6 +15,7 @@ mod fingerprint;
 pub(crate) mod journal;
 mod observed;
 mod reduce;
+mod required;
 mod room;
 mod space;
 pub(crate) mod summary;
@@ -27,7 +28,7 @@ use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
 
 pub use self::execute::SearchEvent;
 use self::space::{FaultChoice, SearchSpace};
-use crate::commands::campaigns::folder::{BLOCKS_MAX, load_plan};
+use crate::batch::folder::{BLOCKS_MAX, load_plan};
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::settings::draw_seed;
 use crate::config::{Registry, RunConfig};
@@ -66,7 +67,7 @@ impl Search {
         ensure!(block <= BLOCKS_MAX, "--seed can be at most {BLOCKS_MAX} in a search");
         let space = SearchSpace::probe(config, shard.of)?;
         let mut fixed = config.flags();
-        let usual = RunConfig::from_words(&[]).flags();
+        let usual = RunConfig::default().flags();
         fixed.retain(|flag, value| flag != "seed" && usual.get(flag) != Some(value));
         let flags: Vec<String> = fixed.iter().map(|(flag, value)| format!("--{flag}={value}")).collect();
         let cases = space.strategies.iter().map(|strategy| CampaignCase {
@@ -94,6 +95,11 @@ impl Search {
     /// Sets the number of concurrent tests. By default, it follows the machine's idle time.
     pub fn set_jobs(&mut self, jobs: usize) {
         self.jobs = Some(jobs);
+    }
+
+    /// Returns a text that changes when the system does.
+    pub fn fingerprint(&self) -> String {
+        crate::backend::fingerprint::fingerprint([&self.space.backend])
     }
 
     /// Returns the plan of the campaign that holds the results.
@@ -142,7 +148,7 @@ impl Search {
     /// Returns an error if the settings allow no test.
     pub fn first_tests(&self, count: usize) -> anyhow::Result<Vec<(String, String)>> {
         let mut order = feedback::TestOrder::new(self, &[]);
-        let tests = (0..count).map(|_| order.next(self, &|settings| settings));
+        let tests = (0..count).map(|_| order.next(self, false, &|settings| settings));
         let named = |drawn: draw::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
         tests.map(|drawn| drawn.map(named)).collect()
     }

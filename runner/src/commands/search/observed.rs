@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Record as _, Report};
+use tribunal_history::{Outcome, Property, Record as _, Report};
 use tribunal_nemesis::fault_name;
 
 use super::draw::{DrawnTest, TestFeature};
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::search_table::Assumption;
 use crate::execution::triggers::record::{FILE, TriggerRecord};
-use crate::verdict::aspect::Aspect;
+use crate::verdict::BuiltIn;
 
 /// What a test has done.
 #[derive(Default)]
@@ -53,15 +53,19 @@ fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
         RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
         _ => false,
     };
+    let holds = |wanted: BuiltIn| {
+        report
+            .properties
+            .iter()
+            .any(|one| wanted.is(one) && one.verdict == Outcome::Pass)
+    };
     let effective = || report.faults.iter().filter(|fault| fault.effective);
     let took_effect = |feature: &&TestFeature| match feature {
-        TestFeature::Workload(_) | TestFeature::Setting(_) => true,
+        TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
+        TestFeature::Setting(_) => true,
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
-        TestFeature::Trigger(_) => {
-            let mut properties = report.properties.iter();
-            properties.any(|property| property.id == Aspect::Triggers.id() && property.verdict == Outcome::Pass)
-        }
-        TestFeature::Assumes(Assumption::PowerFailures) => effective().any(|fault| fault.kind.group() == "kill"),
+        TestFeature::Trigger(_) => holds(BuiltIn::Triggers),
+        TestFeature::Assumes(Assumption::PowerFailures) => holds(BuiltIn::PowerFailure),
         TestFeature::Assumes(assumption) => effective().any(|fault| Assumption::of(fault.kind) == Some(*assumption)),
     };
     drawn
@@ -71,4 +75,9 @@ fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
         .filter(took_effect)
         .cloned()
         .collect()
+}
+
+/// Returns true if a property shows that a test has said nothing about the promise of its workload.
+pub(super) fn leaves_workload_untested(property: &Property) -> bool {
+    property.verdict == Outcome::Fail && (BuiltIn::Exercised.is(property) || BuiltIn::Concurrency.is(property))
 }

@@ -10,8 +10,9 @@ use tribunal_nemesis::Script;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
-use crate::backend::Test;
-use crate::commands::campaigns::file::plain;
+use super::required::Requirements;
+use crate::backend::{Backend, Test};
+use crate::batch::plan::plain;
 use crate::config::capabilities::Leadership;
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk};
 use crate::config::search_table::{Assumption, SearchTable};
@@ -58,6 +59,8 @@ impl FaultChoice {
 pub(super) struct SearchSpace {
     /// The user's settings, which no test changes.
     pub base: RunConfig,
+    pub backend: Backend,
+    pub required: Requirements,
     pub table: SearchTable,
     pub workloads: Vec<String>,
     /// The names of all faults, including maintenance.
@@ -97,9 +100,11 @@ impl SearchSpace {
                 config.time_limit = Some(needed);
                 test = config.test(&registry);
             }
-            test.map(|test| test.spec)
+            test
         };
-        let usual = resolve(&|_| {})?;
+        let Test {
+            backend, spec: usual, ..
+        } = resolve(&|_| {})?;
         ensure!(
             !usual.system.has_virtual_time,
             "a search runs real processes; to search in simulation, use `tribunal simulate`"
@@ -129,7 +134,11 @@ impl SearchSpace {
         let is_narrowed = named.is_some_and(|list| list != "all") || !base.url.is_empty();
         let widest = match is_narrowed {
             true => usual.clone(),
-            false => resolve(&|config| config.nemesis = Some("all".to_owned())).context("cannot list the faults")?,
+            false => {
+                resolve(&|config| config.nemesis = Some("all".to_owned()))
+                    .context("cannot list the faults")?
+                    .spec
+            }
         };
         let mut forbidden = extensions.search.not_tolerated.clone();
         if is_narrowed {
@@ -161,6 +170,8 @@ impl SearchSpace {
         let takes_catchup_entries = resolve(&|config| config.snapshot_catchup_entries = Some(10)).is_ok();
         let mut space = Self {
             base: base.clone(),
+            backend,
+            required: Requirements::new(base, &usual, &kinds),
             workloads,
             faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
             maintenance: Vec::new(),

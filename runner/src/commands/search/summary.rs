@@ -10,32 +10,41 @@ use tribunal_reports::campaign::Notes;
 
 use super::draw::TestFeature;
 use super::journal::{Entry, SmallestTest};
+use super::observed::leaves_workload_untested;
+use super::required::{Exercised, Requirements};
+use crate::batch::results::OwnCoverage;
 use crate::support::counted;
-use crate::verdict::aspect::Aspect;
-use crate::verdict::property;
+use crate::verdict::outcome::add_up;
+use crate::verdict::untested::allow;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// A search passes only if at least this share of its tests reached a verdict.
 const DECIDED_MIN: f64 = 0.5;
 
-/// Number of untried crash points that the result names.
+/// Number of untried faults or crash points that the result names.
 const NAMED_MAX: usize = 5;
 
 /// The journal of a search, summed up.
 #[derive(Default)]
 pub(crate) struct SearchSummary {
     possible: BTreeSet<TestFeature>,
-    /// The number of tests in which each feature took effect.
-    exercised: BTreeMap<TestFeature, usize>,
+    exercised: Exercised,
     smallest: BTreeMap<String, SmallestTest>,
     /// The kinds of file operation, each with whether any test crashed a node at it.
     crash_points: BTreeMap<String, bool>,
     /// The numbers of tests, and of those that were inconclusive or tested too little.
     tests: usize,
     undecided: usize,
+    /// True if some test did not end at a violation.
+    has_complete_test: bool,
     /// The headline of the last such test.
     last_undecided: Option<String>,
-    /// For each coverage property that no test has passed, its title and the reason.
-    uncovered: BTreeMap<String, Option<String>>,
+    /// `None` in the journal of an earlier release.
+    required: Option<Requirements>,
+    /// The properties of all tests, added up.
+    properties: Vec<Property>,
+    /// The reason why the last test that said nothing about its workload did so.
+    unexercised: Option<String>,
 }
 
 impl SearchSummary {
@@ -44,6 +53,7 @@ impl SearchSummary {
         for entry in entries {
             match entry {
                 Entry::Space(features) => summary.possible.extend(features),
+                Entry::Required(required) => summary.required = Some(required),
                 Entry::Test(test) => {
                     for (name, is_tried) in test.crash_points {
                         *summary.crash_points.entry(name).or_default() |= is_tried;
@@ -74,71 +84,98 @@ impl SearchSummary {
         summary
     }
 
-    /// Counts a run, and keeps it from deciding the verdict of the search if it has none itself. Short random tests
-    /// often miss something, and the notes say what no test reached.
-    pub fn count(&mut self, run: &mut CampaignRun) {
+    fn enough_tests(&self) -> Property {
+        let assessment = if self.undecided as f64 > self.tests as f64 * (1.0 - DECIDED_MIN) {
+            let reason = self.last_undecided.as_deref().unwrap_or_default();
+            Assessment::untested(format!(
+                "{} of {} reached no verdict; the last one: {reason}",
+                self.undecided,
+                counted(self.tests, "test")
+            ))
+        } else {
+            Assessment::unrefuted(
+                self.tests - self.undecided,
+                |tests| tests.of("test"),
+                "no test has ended",
+            )
+        };
+        BuiltIn::EnoughTests.property(assessment.required())
+    }
+
+    /// Returns the names of the features of one kind that could have been drawn, and never took effect.
+    fn unreached(&self, kind: &str) -> Vec<String> {
+        let missed = self
+            .possible
+            .iter()
+            .filter(|feature| !self.exercised.contains_key(feature));
+        missed
+            .map(name)
+            .filter(|(other, _)| *other == kind)
+            .map(|(_, name)| name)
+            .collect()
+    }
+}
+
+impl OwnCoverage for SearchSummary {
+    fn count(&mut self, run: &mut CampaignRun) {
         self.tests += 1;
-        // No short test tries most crash points, and a drawn event may never occur. These count for the search as a whole.
-        let shared = [Aspect::CrashPoints.id(), Aspect::Triggers.id()];
-        run.properties
-            .retain(|property| !shared.contains(&property.id.as_str()));
-        let is_short =
-            |property: &Property| property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
+        self.has_complete_test |= run.outcome != RunOutcome::Violation;
+
+        // Some other test may supply any other missing witness.
+        let unexercised = run.properties.iter().find(|one| leaves_workload_untested(one));
+        let is_idle = run
+            .properties
+            .iter()
+            .any(|one| BuiltIn::EnoughOperations.is(one) && one.verdict == Outcome::Fail);
         if run.outcome == RunOutcome::Inconclusive
-            || run.outcome == RunOutcome::InsufficientCoverage && run.properties.iter().any(is_short)
+            || run.outcome == RunOutcome::InsufficientCoverage && (is_idle || unexercised.is_some())
         {
             self.undecided += 1;
             self.last_undecided = Some(run.headline.clone());
         }
-        for property in run
-            .properties
-            .iter()
-            .filter(|property| property.class == PropertyClass::Coverage)
-        {
-            // What follows a semicolon is a list of details, and advice for a single run.
-            let cause = property.detail.split("; ").next().unwrap_or_default();
-            let reason = || Some(format!("{}: {cause}", property.title));
-            match property.verdict {
-                Outcome::Pass => _ = self.uncovered.insert(property.id.clone(), None),
-                // It ended at its violation.
-                _ if run.outcome == RunOutcome::Violation => {}
-                _ => _ = self.uncovered.entry(property.id.clone()).or_insert_with(reason),
-            }
-        }
+        self.unexercised = unexercised.map(|one| one.detail.clone()).or(self.unexercised.take());
+
+        // The journal accounts for these. Earlier releases also stored the triggers that the search had drawn.
+        let mut journaled = vec![
+            BuiltIn::Faults,
+            BuiltIn::FaultsEffective,
+            BuiltIn::Exercised,
+            BuiltIn::CrashPoints,
+        ];
+        journaled.extend(self.required.is_none().then_some(BuiltIn::Triggers));
         run.properties
-            .retain(|property| property.class != PropertyClass::Coverage || property.verdict == Outcome::Pass);
-        for property in &mut run.properties {
-            if property.verdict == Outcome::Unknown {
-                property.verdict = Outcome::Vacuous;
-            }
+            .retain(|one| !journaled.iter().any(|built_in| built_in.is(one)));
+        for property in run.properties.iter_mut().filter(|one| one.verdict == Outcome::Unknown) {
+            property.verdict = Outcome::Vacuous;
         }
+        add_up(&mut self.properties, &run.properties);
+        run.properties
+            .retain(|one| one.class != PropertyClass::Coverage || one.verdict == Outcome::Pass);
     }
 
-    /// Returns the failed property if the search has tested too little for a pass.
-    pub fn shortfall(&self) -> Option<Property> {
-        let detail = if self.tests == 0 {
-            "no test has ended".to_owned()
-        } else if self.undecided as f64 > self.tests as f64 * (1.0 - DECIDED_MIN) {
-            let reason = self.last_undecided.as_deref().unwrap_or_default();
-            format!(
-                "{} of {} reached no verdict; the last one: {reason}",
-                self.undecided,
-                counted(self.tests, "test")
-            )
-        } else {
-            return None;
-        };
-        Some(property(
-            "search",
-            "Enough tests",
-            PropertyClass::Coverage,
-            Outcome::Fail,
-            detail,
-        ))
+    fn properties(&self) -> Vec<Property> {
+        let required = self.required.clone().unwrap_or_default();
+        let mut workloads = required.of_workloads(&self.exercised, &self.unreached("workloads"));
+        if let Some(reason) = self.unexercised.as_ref().filter(|_| workloads.verdict == Outcome::Fail) {
+            workloads.detail += &format!(", or fix the cause: {reason}");
+        }
+
+        let mut properties = vec![self.enough_tests(), workloads];
+        properties.extend(required.of_faults(&self.exercised, &self.unreached("faults")));
+        properties.extend_from_slice(&self.properties);
+        allow(&required.allowed, &mut properties);
+        properties
+    }
+
+    fn untested_faults(&self) -> String {
+        match self.unreached("faults") {
+            names if names.len() > NAMED_MAX => format!("{} kinds of faults", names.len()),
+            names => names.join(", "),
+        }
     }
 
     /// Makes the smallest test of each failure its first example, and returns the notes for the reports.
-    pub fn annotate(&self, summary: &mut CampaignSummary) -> Notes {
+    fn annotate(&self, summary: &mut CampaignSummary) -> Notes {
         let mut notes = Notes::of_search();
         for failure in summary.failures.iter_mut().filter(|failure| failure.runs > 0) {
             let Some(smallest) = self.smallest.get(&failure.id) else {
@@ -184,7 +221,15 @@ impl SearchSummary {
             _ if untried.is_empty() => {}
             _ => missed.push(format!("crash points: {}", untried.join(", "))),
         }
-        missed.extend(self.uncovered.values().flatten().cloned());
+        let is_gap = |one: &&Property| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass;
+        for gap in self.properties.iter().filter(is_gap).filter(|_| self.has_complete_test) {
+            // What follows a semicolon is a list of details, and advice for a single run.
+            missed.push(format!(
+                "{}: {}",
+                gap.title,
+                gap.detail.split("; ").next().unwrap_or_default()
+            ));
+        }
         notes.add_section("Never reached", missed);
         notes
     }
@@ -239,4 +284,68 @@ fn by_kind<'a>(features: impl Iterator<Item = (&'a TestFeature, String)>) -> Vec
         .into_iter()
         .map(|(kind, names)| format!("{kind}: {}", names.map(|((_, name), suffix)| name + &suffix).join(", ")));
     lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::FaultKind;
+
+    use super::*;
+    use crate::batch::summary::tests::run;
+    use crate::config::resolve::tests::resolved;
+    use crate::verdict::outcome::{exit_code, outcome};
+
+    /// Returns the properties of a search of registers in which these faults took effect. The user's trigger fired in
+    /// each test as often as `firings` says.
+    fn searched(flags: &[&str], faults: &str, firings: &[u64]) -> Vec<Property> {
+        let spec = resolved(flags, |_| {}).expect("valid flags");
+        let kinds = [
+            FaultKind::Kill,
+            FaultKind::Pause,
+            FaultKind::Isolate,
+            FaultKind::Bridge,
+            FaultKind::LinkDelay,
+        ];
+        let required = Requirements::new(&spec.config, &spec, &kinds.into());
+        let mut summary = SearchSummary::new(vec![Entry::Required(required)]);
+
+        summary
+            .exercised
+            .insert(TestFeature::Workload("register".to_owned()), 1);
+        summary
+            .exercised
+            .extend(faults.split(' ').map(|name| (TestFeature::Fault(name.to_owned()), 1)));
+        for count in firings {
+            let mut test = run(1, &[], Outcome::Fail);
+            test.properties
+                .push(BuiltIn::Triggers.property(Assessment::counted(*count, String::new()).required()));
+            summary.count(&mut test);
+        }
+        summary.properties()
+    }
+
+    #[test]
+    fn pass_needs_the_main_faults_and_everything_requested() {
+        let main = "kill pause bridge";
+        for (flags, faults, firings, expected) in [
+            (&[][..], main, [0, 1], 0),
+            (&[], "kill pause", [1, 1], 3),
+            (&["--allow-untested=faults"], "kill", [1, 1], 0),
+            (&["--nemesis=kill,link-delay"], main, [1, 1], 3),
+            (&["--workload=lock"], main, [1, 1], 3),
+            (&[], main, [0, 0], 3),
+            (&["--allow-untested=triggers"], main, [0, 0], 0),
+        ] {
+            let properties = searched(flags, faults, &firings);
+            assert_eq!(
+                exit_code(outcome(&properties, false)),
+                expected,
+                "{flags:?} {properties:?}"
+            );
+        }
+
+        let cases = [searched(&[], main, &[1]), searched(&["--workload=lock"], main, &[])];
+        BuiltIn::EnoughTests.assert_both_sides(cases.clone().map(|all| all[0].clone()));
+        BuiltIn::Workloads.assert_both_sides(cases.map(|all| all[1].clone()));
+    }
 }

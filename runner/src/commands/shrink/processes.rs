@@ -21,6 +21,7 @@ use crate::backend::Test;
 use crate::backend::simulation::record;
 use crate::commands::TestRunner;
 use crate::config::nemesis::trigger::Trigger;
+use crate::config::resolve::Selection;
 use crate::config::spec::NemesisSpec;
 use crate::config::{Registry, RunConfig};
 use crate::execution::triggers::record as trigger_record;
@@ -108,9 +109,17 @@ pub fn shrink_with(
             report.verdict.headline
         );
     };
-    let mut test = settings.test(&Registry::default())?;
-    let config = &mut test.spec.config;
-    (config.name, config.fail_fast, config.no_sensitivity) = ("shrink".to_owned(), true, true);
+    let config = RunConfig {
+        name: "shrink".to_owned(),
+        fail_fast: true,
+        no_sensitivity: true,
+        ..settings.clone()
+    };
+    let selection = Selection {
+        outlasts_crashes: true,
+        ..Selection::default()
+    };
+    let test = Test::new(&config, &Registry::default(), &selection)?;
     runner.status(&format!("it failed: {}", report.verdict.headline));
     runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
     let (began, faults_before) = (Instant::now(), steps.len());
@@ -141,7 +150,7 @@ pub fn shrink_with(
     }
     let (steps, triggers) = split(&causes);
     let command = match &failure {
-        Some((_, dir)) => super::sequence::save(shrinker.test.spec.clone(), &steps, &triggers, dir)?,
+        Some((_, dir)) => super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?,
         None => shrinker.test.command(),
     };
     Ok((!shrinker.is_interrupted).then_some(ShrinkResult {
@@ -255,23 +264,20 @@ impl Shrinker<'_> {
 
     fn run(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
         self.runs += 1;
-        let mut test = self.test.clone();
         let (steps, triggers) = split(causes);
-        let spec = &mut test.spec;
-        spec.replace_triggers(triggers);
-        if steps.is_empty() {
-            // `--from` draws the schedule again from these settings.
-            spec.record.set_flag("nemesis", "none");
-        }
+        let spec = self.test.spec.with_triggers(triggers);
         let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
-        if let Some(last) = last.filter(|_| spec.nemesis.triggers.is_empty()) {
-            spec.time_limit = spec.time_limit.min(Duration::from_millis(last) + AFTERMATH);
-        }
-        spec.nemesis.fixed_schedule = Some(Schedule {
+        let time_limit = match last.filter(|_| spec.nemesis.triggers.is_empty()) {
+            Some(last) => spec.time_limit.min(Duration::from_millis(last) + AFTERMATH),
+            None => spec.time_limit,
+        };
+        let schedule = Schedule {
             seed: spec.seed,
             steps,
             not_tried: Vec::new(),
-        });
+        };
+
+        let test = self.test.variant(spec.with_schedule(schedule, time_limit));
         let (report, dir) = self.runner.run(test)?;
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
         let is_same = report.findings.iter().any(|finding| finding.property == self.property);

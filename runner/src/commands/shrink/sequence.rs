@@ -19,28 +19,28 @@ const FILE: &str = "faults.toml";
 const FIRST_ROUND_MS: u64 = 1_000;
 
 /// Writes the sequence into `dir`, and returns the command that runs `spec` with only these faults and triggers.
-pub(super) fn save(mut spec: RunSpec, steps: &[Step], triggers: &[Trigger], dir: &Path) -> Result<String, RunError> {
-    spec.replace_triggers(triggers.to_vec());
+pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &Path) -> Result<String, RunError> {
+    let spec = spec.with_triggers(triggers.to_vec());
+    let mut record = spec.record.clone();
     if spec.config.overlap.is_some() {
-        spec.record.set_flag("overlap", "1");
+        record.set_flag("overlap", "1");
     }
     let path = dir.join(FILE);
     match steps.iter().map(|step| step.at_ms + step.duration_ms).max() {
-        None => spec.record.set_flag("nemesis", "none"),
+        None => record.set_flag("nemesis", "none"),
         Some(end_ms) => {
             std::fs::write(&path, text(steps)).map_err(RunError::write(&path))?;
-            spec.record.set_flag("nemesis", &path.to_string_lossy());
+            record.set_flag("nemesis", &path.to_string_lossy());
             let seconds = end_ms.div_ceil(1_000) + super::processes::AFTERMATH.as_secs();
             if triggers.is_empty() || seconds > spec.time_limit.as_secs() {
-                spec.record.set_flag("time-limit", &format!("{seconds}s"));
+                record.set_flag("time-limit", &format!("{seconds}s"));
             }
         }
     }
 
     // The command has a sequence or no faults in place of the drawn ones, so it cannot use their settings.
-    spec.nemesis.fixed_schedule = Some(spec.schedule());
-    spec.omit_ignored_flags();
-    Ok(spec.record.command())
+    let scheduled = spec.with_schedule(spec.schedule(), spec.time_limit);
+    Ok(scheduled.recorded_as(record).record.command())
 }
 
 fn text(steps: &[Step]) -> String {
@@ -83,7 +83,7 @@ mod tests {
         let flags = "--seed=1 --nodes=5 --nemesis=kill,pause,partition,bit-rot,wall-jump --overlap=2 --time-limit=90s";
         let original = test(flags.split(' ').map(str::to_owned).collect());
         let steps = original.schedule().steps;
-        let command = save(original.spec, &steps, &[], dir.path()).expect("it is written");
+        let command = save(&original.spec, &steps, &[], dir.path()).expect("it is written");
         let words = command.split(' ').skip_while(|word| !word.starts_with("--"));
         let again = test(words.map(str::to_owned).collect()).schedule().steps;
         let outline = |step: &Step| (step.fault.kind(), step.at_ms, step.duration_ms);

@@ -3,20 +3,19 @@
 //! Each job is a process of the `tribunal` program that runs one seed after the other and keeps nothing. A seed that
 //! does not pass is run again in a process of its own, which must end in the same way and writes the run directory.
 //! Jobs share nothing, so a seed that kills its process affects no other seed.
-#![expect(clippy::disallowed_methods, reason = "the budget of a sweep is real time")]
+#![expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
 
 mod process;
 mod restored;
-mod seeds;
 mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -25,19 +24,21 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
 use self::process::Worker;
 pub use self::restored::run_seed_with_old_copies;
-use self::seeds::SeedQueue;
-use self::totals::Totals;
+use self::totals::SeedSums;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;
+use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::config::settings::CoverageFlags;
 use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
 use crate::support::threads::{cores, lock};
 use crate::verdict::outcome::ExitPolicy;
+use crate::verdict::untested::Gap;
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
 const DIRS_MAX: usize = 50;
 
-/// Interval at which progress is reported and an interruption is noticed.
+/// Time that Ctrl-C may take to reach the sweep after it has reached a job.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The settings of a sweep.
@@ -60,6 +61,7 @@ pub struct Sweep {
     pub runs_dir: PathBuf,
     /// The policy for the exit code in the summary.
     pub policy: ExitPolicy,
+    allowed: Vec<Gap>,
 }
 
 /// Receives the totals of a sweep several times a second, and with each seed that did not pass.
@@ -77,38 +79,51 @@ impl Sweep {
             jobs: cores(),
             runs_dir: "runs".into(),
             policy: ExitPolicy::default(),
+            allowed: Vec::new(),
         }
+    }
+
+    /// Lets each seed, and the sweep as a whole, pass despite the gaps that `flags` allow.
+    pub fn allow_untested(&mut self, flags: &CoverageFlags) {
+        self.allowed.clone_from(&flags.allow_untested);
+        self.flags
+            .extend(self.allowed.iter().map(|gap| format!("--allow-untested={}", gap.id())));
     }
 
     /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Outside of the
     /// command line, call [`use_tribunal_program`](crate::use_tribunal_program) first.
     pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> SweepSummary {
-        let sweep = Execution {
+        let workers = Workers {
             settings: self,
             interrupted,
-            on_progress,
-            began: Instant::now(),
-            queue: Mutex::new(SeedQueue::new(self.seeds.clone(), self.fail_fast, self.stop_after)),
-            totals: Mutex::new(Totals::new()),
             dirs: AtomicUsize::new(0),
             processes: Mutex::default(),
         };
-        let (working, ended) = channel::<()>();
-        std::thread::scope(|scope| {
-            for _ in 0..self.jobs {
-                let (sweep, working) = (&sweep, working.clone());
-                scope.spawn(move || {
-                    sweep.job();
-                    drop(working);
-                });
-            }
-            drop(working);
-            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                sweep.tick();
-            }
+        let mut source = SeedSource {
+            workers: &workers,
+            seeds: self.seeds.clone(),
+            sums: SeedSums::new(),
+            on_progress,
+        };
+        let failures_max = if self.fail_fast { Some(1) } else { self.stop_after };
+        let batch = Batch {
+            budget: self.budget,
+            stop: failures_max.map_or(StopRule::Never, StopRule::AfterViolations),
+            broken_starts_max: None,
+            interrupted,
+        };
+
+        let idle = Mutex::new(Vec::new());
+        let Ok(totals) = batch.run(&mut source, |seed, _| {
+            // A process that has died is not put back, so the next seed replaces it.
+            let reused = lock(&idle).pop();
+            let mut worker = reused.map_or_else(|| Worker::start(&workers, None), Ok)?;
+            let result = worker.run(*seed)?;
+            lock(&idle).push(worker);
+            let failing = workers.confirm(&result);
+            Ok((result, failing))
         });
-        let totals = sweep.totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-        totals.summary(interrupted.load(Ordering::SeqCst), &self.policy)
+        source.sums.summary(&totals, workers.is_interrupted(), self)
     }
 }
 
@@ -125,9 +140,12 @@ pub fn run_seed(
     runs_dir: Option<&Path>,
     interrupted: &AtomicBool,
 ) -> anyhow::Result<SeedOutcome> {
-    let mut test = settings.with_seed(seed).test(&Registry::default())?;
-    let (report, dir, ended) = if let Some(runs_dir) = runs_dir {
-        runs_dir.clone_into(&mut test.spec.config.runs_dir);
+    let config = RunConfig {
+        runs_dir: runs_dir.unwrap_or(&settings.runs_dir).to_owned(),
+        ..settings.with_seed(seed)
+    };
+    let test = config.test(&Registry::default())?;
+    let (report, dir, ended) = if runs_dir.is_some() {
         let (report, dir, ended) = simulated::run_test(&test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
         (report, Some(dir.display().to_string()), ended)
     } else {
@@ -153,24 +171,57 @@ pub fn run_seed(
     })
 }
 
-/// A sweep in progress.
-struct Execution<'a> {
+/// The seeds of a sweep, and the sums of their results.
+struct SeedSource<'a> {
+    workers: &'a Workers<'a>,
+    seeds: RangeInclusive<u64>,
+    sums: SeedSums,
+    on_progress: OnProgress<'a>,
+}
+
+impl TestSource for SeedSource<'_> {
+    type Test = u64;
+    type Output = anyhow::Result<(SeedOutcome, Option<FailingSeed>)>;
+    type Error = Infallible;
+
+    fn next(&mut self, _: Duration) -> Result<Option<u64>, Infallible> {
+        Ok(self.seeds.next())
+    }
+
+    fn finish(&mut self, ended: Ended<u64, Self::Output>) -> Result<Option<RunOutcome>, Infallible> {
+        let (result, failing) = match ended.output {
+            // A seed that was cut short proves nothing.
+            Ok((result, _)) if result.outcome == RunOutcome::Interrupted => return Ok(Some(result.outcome)),
+            Err(_) if self.workers.was_interrupted() => return Ok(Some(RunOutcome::Interrupted)),
+            Ok((result, failing)) => (Some(result), failing),
+            Err(error) => (None, Some(failing(ended.test, error.to_string()))),
+        };
+        if failing.is_some() {
+            (self.on_progress)(&self.sums.sums, failing.as_ref());
+        }
+        Ok(Some(self.sums.add(result, failing)))
+    }
+
+    fn jobs(&mut self, _: usize) -> usize {
+        (self.on_progress)(&self.sums.sums, None);
+        self.workers.forward_interruption();
+        self.workers.settings.jobs
+    }
+}
+
+/// The processes that run the seeds.
+struct Workers<'a> {
     settings: &'a Sweep,
     interrupted: &'a AtomicBool,
-    on_progress: OnProgress<'a>,
-    began: Instant,
-    queue: Mutex<SeedQueue>,
-    totals: Mutex<Totals>,
     /// Number of run directories so far.
     dirs: AtomicUsize,
     /// Ids of the jobs' processes that were not waited for yet, so that no other process can have them.
     processes: Mutex<BTreeSet<u32>>,
 }
 
-impl Execution<'_> {
-    /// Reports the progress, and passes an interruption on to the jobs.
-    fn tick(&self) {
-        (self.on_progress)(&lock(&self.totals).sums, None);
+impl Workers<'_> {
+    /// Passes an interruption on to the jobs.
+    fn forward_interruption(&self) {
         if self.is_interrupted() {
             // Ctrl-C reaches the jobs directly, but a signal to the sweep alone does not.
             for pid in lock(&self.processes).iter().filter_map(|pid| i32::try_from(*pid).ok()) {
@@ -184,7 +235,7 @@ impl Execution<'_> {
         self.interrupted.load(Ordering::SeqCst)
     }
 
-    /// Like [`Execution::is_interrupted`], after a job ended unusually. Ctrl-C may have reached the job first.
+    /// Like [`Workers::is_interrupted`], after a job ended unusually. Ctrl-C may have reached the job first.
     fn was_interrupted(&self) -> bool {
         if !self.is_interrupted() {
             std::thread::sleep(TICK);
@@ -192,43 +243,12 @@ impl Execution<'_> {
         self.is_interrupted()
     }
 
-    /// Runs seeds until there are none left or the time is over, in a process that is replaced when it dies.
-    fn job(&self) {
-        let mut process = None;
-        while self.settings.budget.is_none_or(|budget| self.began.elapsed() < budget) {
-            let Some(seed) = lock(&self.queue).take() else { return };
-            let started = process.take().map_or_else(|| Worker::start(self, None), Ok);
-            let ended = started.and_then(|mut started| {
-                let outcome = started.run(seed)?;
-                process = Some(started);
-                Ok(outcome)
-            });
-            // A seed that was cut short proves nothing.
-            if self.is_interrupted() {
-                return;
-            }
-            let (outcome, failing) = match ended {
-                Ok(outcome) => {
-                    let failing = self.confirm(&outcome);
-                    (Some(outcome), failing)
-                }
-                Err(error) => (None, Some(failing(seed, error.to_string()))),
-            };
-            let mut totals = lock(&self.totals);
-            if failing.is_some() {
-                (self.on_progress)(&totals.sums, failing.as_ref());
-            }
-            totals.add(outcome, failing);
-        }
-    }
-
     /// Runs a seed that did not pass again, in a process of its own that writes its directory.
     fn confirm(&self, outcome: &SeedOutcome) -> Option<FailingSeed> {
         match outcome.outcome {
             // A single seed need not try every kind of fault.
             RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted => return None,
-            RunOutcome::Violation => lock(&self.queue).failed(outcome.seed),
-            RunOutcome::HarnessError | RunOutcome::Inconclusive => {}
+            RunOutcome::Violation | RunOutcome::HarnessError | RunOutcome::Inconclusive => {}
         }
         let mut failing = failing(outcome.seed, outcome.headline.clone());
         if self.dirs.fetch_add(1, Ordering::SeqCst) >= DIRS_MAX {

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use tribunal_history::{Record as _, SeedOutcome};
 use tribunal_world_process::helper;
 
-use super::Execution;
+use super::Workers;
 use crate::support::program;
 use crate::support::threads::lock;
 
@@ -30,7 +30,7 @@ pub(super) enum WorkerError {
 
 /// The process of a job.
 pub(super) struct Worker<'a> {
-    sweep: &'a Execution<'a>,
+    sweep: &'a Workers<'a>,
     child: Child,
     to: ChildStdin,
     from: BufReader<ChildStdout>,
@@ -38,7 +38,7 @@ pub(super) struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     /// Starts a process, which writes the run directories of its seeds into `write`, if given.
-    pub fn start(sweep: &'a Execution<'a>, write: Option<&Path>) -> Result<Self, WorkerError> {
+    pub fn start(sweep: &'a Workers<'a>, write: Option<&Path>) -> Result<Self, WorkerError> {
         // Between fork and exec, a second child would inherit the first one's ends of its pipes.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let mut command = Command::new(helper::path());

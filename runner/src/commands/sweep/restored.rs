@@ -9,6 +9,7 @@ use tribunal_store::defect::Defect;
 use tribunal_world_simulation::restored::{self, Outcome};
 
 use crate::support::nanos;
+use crate::verdict::outcome::of_counts;
 
 /// Runs a seed in which older copies replace the data directories of nodes, and checks that the nodes that still
 /// respond agree.
@@ -19,7 +20,11 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
     let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
     let (outcome, headline, ran) = match restored::run(seed, defect.into_iter().collect()) {
         Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),
-        Ok(ran) if ran.agrees() => (RunOutcome::Pass, "all responding nodes agree".to_owned(), ran),
+        Ok(ran) if ran.agrees() => (
+            of_counts(ran.answers.len() as u64, 0, 0),
+            "all responding nodes agree".to_owned(),
+            ran,
+        ),
         Ok(ran) => (RunOutcome::Violation, disagreement(&ran), ran),
         Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
     };

@@ -5,22 +5,21 @@ use std::collections::BTreeMap;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
-use crate::verdict::outcome::ExitPolicy;
+use super::Sweep;
+use crate::batch::Totals;
+use crate::verdict::outcome::combine;
+use crate::verdict::untested::Gap;
 
 /// The sums of the results so far.
-pub(super) struct Totals {
+pub(super) struct SeedSums {
     /// The summary, whose outcome and exit code are not known before the end.
     pub sums: SweepSummary,
-    /// True if some seed tested enough.
-    is_tested: bool,
-    /// True if some seed could not be run, or ended in another way when it was run again.
-    is_broken: bool,
 }
 
-impl Totals {
+impl SeedSums {
     pub(super) fn new() -> Self {
         let sums = SweepSummary {
-            outcome: RunOutcome::Pass,
+            outcome: RunOutcome::Inconclusive,
             exit_code: 0,
             seeds: 0,
             lasted_ns: 0,
@@ -30,22 +29,19 @@ impl Totals {
             faults: BTreeMap::new(),
             counters: BTreeMap::new(),
         };
-        Self {
-            sums,
-            is_tested: false,
-            is_broken: false,
-        }
+        Self { sums }
     }
 
     /// Adds a seed, with a description if it did not pass. Without an outcome, it could not be run to its end.
-    pub(super) fn add(&mut self, outcome: Option<SeedOutcome>, failing: Option<FailingSeed>) {
-        let ended = outcome.as_ref().map(|outcome| outcome.outcome);
+    pub(super) fn add(&mut self, outcome: Option<SeedOutcome>, failing: Option<FailingSeed>) -> RunOutcome {
+        let ended = outcome
+            .as_ref()
+            .map_or(RunOutcome::HarnessError, |outcome| outcome.outcome);
         let sums = &mut self.sums;
         if let Some(outcome) = outcome {
             sums.seeds += 1;
             sums.lasted_ns = sums.lasted_ns.saturating_add(outcome.lasted_ns);
             sums.ok += outcome.ok;
-            self.is_tested |= outcome.outcome != RunOutcome::InsufficientCoverage;
             for (kind, [tried, effective]) in outcome.faults {
                 let sums = sums.faults.entry(kind).or_default();
                 sums[0] += tried;
@@ -55,42 +51,44 @@ impl Totals {
                 *sums.counters.entry(name).or_default() += count;
             }
         }
-        let Some(failing) = failing else { return };
-        // A violation that another process did not confirm is a problem of the harness, too.
-        let is_broken = matches!(ended, None | Some(RunOutcome::HarnessError)) || failing.confirmed == Some(false);
-        self.is_broken |= is_broken;
-        if ended != Some(RunOutcome::Violation) {
+        let Some(failing) = failing else { return ended };
+
+        let is_unconfirmed = failing.confirmed == Some(false);
+        if ended != RunOutcome::Violation {
             sums.undecided.push(failing);
-            return;
+            return if is_unconfirmed {
+                RunOutcome::HarnessError
+            } else {
+                ended
+            };
         }
-        if is_broken {
+
+        // A violation that another process did not confirm is a problem of the harness, too.
+        if is_unconfirmed {
             sums.undecided.push(FailingSeed {
                 headline: "a separate process produced a different result".to_owned(),
                 ..failing.clone()
             });
         }
         sums.failing.push(failing);
+        ended
     }
 
     /// Returns the summary of the sweep.
-    pub(super) fn summary(self, is_interrupted: bool, policy: &ExitPolicy) -> SweepSummary {
+    pub(super) fn summary(self, totals: &Totals, is_interrupted: bool, sweep: &Sweep) -> SweepSummary {
         let mut summary = self.sums;
         summary.failing.sort_by_key(|failing| failing.seed);
         summary.undecided.sort_by_key(|undecided| undecided.seed);
-        summary.outcome = if !summary.failing.is_empty() {
-            RunOutcome::Violation
-        } else if self.is_broken {
-            RunOutcome::HarnessError
-        } else if is_interrupted {
-            RunOutcome::Interrupted
-        } else if !self.is_tested || !ineffective_faults(&summary.faults).is_empty() {
-            RunOutcome::InsufficientCoverage
-        } else if !summary.undecided.is_empty() {
-            RunOutcome::Inconclusive
-        } else {
-            RunOutcome::Pass
-        };
-        summary.exit_code = policy.code(summary.outcome);
+
+        let has_dead_fault =
+            !ineffective_faults(&summary.faults).is_empty() && !sweep.allowed.contains(&Gap::FaultsEffective);
+        let outcomes = [
+            Some(totals.outcome_of_repetitions()),
+            has_dead_fault.then_some(RunOutcome::InsufficientCoverage),
+            is_interrupted.then_some(RunOutcome::Interrupted),
+        ];
+        summary.outcome = combine(outcomes.into_iter().flatten());
+        summary.exit_code = sweep.policy.code(summary.outcome);
         summary
     }
 }
@@ -106,6 +104,24 @@ pub fn ineffective_faults(faults: &BTreeMap<FaultKind, [u64; 2]>) -> Vec<&'stati
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Default)]
+    struct Seeds(Vec<(Option<SeedOutcome>, Option<FailingSeed>)>);
+
+    impl Seeds {
+        fn add(&mut self, outcome: Option<SeedOutcome>, failing: Option<FailingSeed>) {
+            self.0.push((outcome, failing));
+        }
+
+        fn summary(self, is_interrupted: bool) -> SweepSummary {
+            let mut sums = SeedSums::new();
+            let mut totals = Totals::default();
+            for (outcome, failing) in self.0 {
+                totals.add(Some(sums.add(outcome, failing)));
+            }
+            sums.summary(&totals, is_interrupted, &Sweep::new(1..=1))
+        }
+    }
 
     fn outcome(seed: u64, outcome: RunOutcome) -> SeedOutcome {
         SeedOutcome {
@@ -132,41 +148,40 @@ mod tests {
 
     #[test]
     fn a_violation_wins_and_one_seed_with_too_little_coverage_is_nothing() {
-        let policy = ExitPolicy::default();
-        let mut totals = Totals::new();
+        let mut totals = Seeds::default();
         totals.add(Some(outcome(1, RunOutcome::InsufficientCoverage)), None);
         totals.add(Some(outcome(3, RunOutcome::Pass)), None);
-        assert_eq!(totals.summary(false, &policy).outcome, RunOutcome::Pass);
-        let mut totals = Totals::new();
+        assert_eq!(totals.summary(false).outcome, RunOutcome::Pass);
+        let mut totals = Seeds::default();
         totals.add(Some(outcome(1, RunOutcome::InsufficientCoverage)), None);
-        assert_eq!(totals.summary(false, &policy).outcome, RunOutcome::InsufficientCoverage);
+        assert_eq!(totals.summary(false).outcome, RunOutcome::InsufficientCoverage);
 
-        let mut totals = Totals::new();
+        let mut totals = Seeds::default();
         totals.add(Some(outcome(2, RunOutcome::Violation)), Some(failing(2, Some(true))));
         totals.add(None, Some(failing(1, None)));
-        let summary = totals.summary(true, &policy);
+        let summary = totals.summary(true);
         assert_eq!((summary.outcome, summary.exit_code), (RunOutcome::Violation, 1));
 
-        let mut totals = Totals::new();
+        let mut totals = Seeds::default();
         totals.add(Some(outcome(2, RunOutcome::Inconclusive)), Some(failing(2, Some(true))));
-        assert_eq!(totals.summary(false, &policy).outcome, RunOutcome::Inconclusive);
+        assert_eq!(totals.summary(false).outcome, RunOutcome::Inconclusive);
     }
 
     #[test]
     fn what_another_process_does_not_come_to_is_said_and_fails() {
-        let mut totals = Totals::new();
+        let mut totals = Seeds::default();
         totals.add(Some(outcome(2, RunOutcome::Violation)), Some(failing(2, Some(false))));
-        let summary = totals.summary(false, &ExitPolicy::default());
+        let summary = totals.summary(false);
         assert_eq!((summary.failing.len(), summary.undecided.len()), (1, 1));
     }
 
     #[test]
     fn a_fault_that_never_took_effect_is_too_little() {
-        let mut totals = Totals::new();
+        let mut totals = Seeds::default();
         let mut seed = outcome(1, RunOutcome::InsufficientCoverage);
         seed.faults.insert(FaultKind::Pause, [2, 0]);
         totals.add(Some(seed), None);
-        let summary = totals.summary(false, &ExitPolicy::default());
+        let summary = totals.summary(false);
         assert_eq!(summary.outcome, RunOutcome::InsufficientCoverage);
         assert_eq!(ineffective_faults(&summary.faults), ["pause"]);
     }

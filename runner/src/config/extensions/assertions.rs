@@ -11,13 +11,13 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use serde_json::Value as Json;
-use tribunal_history::Outcome;
 use tribunal_maelstrom::excerpt;
 use tribunal_world_process::cluster::ASSERTIONS_PREFIX;
 
 use super::logs::for_each_line;
 use super::property_id;
 use crate::config::CheckResult;
+use crate::verdict::Assessment;
 
 /// Maximum number of distinct assertions that are tracked while they hold. As many failing ones are added.
 const ASSERTIONS_MAX: usize = 10_000;
@@ -90,7 +90,9 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
         .iter()
         .filter(|message| !tallies.keys().any(|(seen, ..)| seen == *message))
     {
-        let result = CheckResult::coverage(Outcome::Fail, format!("no node reached the assertion \"{message}\""));
+        let result = CheckResult::coverage(
+            Assessment::untested(format!("no node reached the assertion \"{message}\"")).required(),
+        );
         results.push(result.named(&property_id("assertion", message), message));
     }
     for ((message, kind, must_hit), tally) in tallies {
@@ -104,20 +106,15 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
             "held on {}",
             Vec::from_iter(tally.held_on.iter().map(String::as_str)).join(", ")
         );
-        let missed = if required.contains(&message) {
-            Outcome::Fail
-        } else {
-            Outcome::Vacuous
-        };
+        let missed =
+            |reason| CheckResult::coverage(Assessment::untested(reason).required_if(required.contains(&message)));
         let result = match tally.violation {
             Some(sentence) => CheckResult::violation(sentence, []),
             None if !tally.held_on.is_empty() && is_safety => CheckResult::pass(held),
-            None if !tally.held_on.is_empty() => CheckResult::coverage(Outcome::Pass, held),
+            None if !tally.held_on.is_empty() => CheckResult::coverage(Assessment::counted(tally.held_on.len(), held)),
             None if kind == AssertionKind::Reachability && is_safety => CheckResult::pass("no node reached it"),
-            None if tally.is_reached => {
-                CheckResult::coverage(missed, format!("the assertion \"{message}\" never held"))
-            }
-            None => CheckResult::coverage(missed, format!("no node reached the assertion \"{message}\"")),
+            None if tally.is_reached => missed(format!("the assertion \"{message}\" never held")),
+            None => missed(format!("no node reached the assertion \"{message}\"")),
         };
         results.push(result.named(&property_id("assertion", &message), &format!("{word}: {message}")));
     }

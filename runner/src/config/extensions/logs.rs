@@ -5,13 +5,13 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
-use tribunal_history::Outcome;
 use tribunal_maelstrom::excerpt;
 use tribunal_reports::plural;
 use tribunal_world_process::system::file::Spanned;
 
 use super::{SpannedError, property_id};
 use crate::config::CheckResult;
+use crate::verdict::Assessment;
 
 /// A longer line is read in pieces of this size.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
@@ -73,12 +73,12 @@ impl LogRules {
             let result = match (&error, count, rule.is_forbidden) {
                 (Some(error), 0, _) => CheckResult::error(error.clone()),
                 (_, 0, true) => CheckResult::pass(absent),
-                (_, 0, false) => {
-                    CheckResult::coverage(Outcome::Fail, format!("no node logged /{}/: {absent}", rule.pattern))
-                }
                 (_, _, true) => CheckResult::violation(first, []),
                 (_, _, false) => {
-                    CheckResult::coverage(Outcome::Pass, format!("{}; first: {first}", plural(count, "line")))
+                    let reason = format!("no node logged /{}/: {absent}", rule.pattern);
+                    let logged =
+                        Assessment::unrefuted(count, |lines| format!("{}; first: {first}", lines.of("line")), reason);
+                    CheckResult::coverage(logged.required())
                 }
             };
             let (id, title) = match rule.is_forbidden {

@@ -33,20 +33,6 @@ impl TriggerSet {
     }
 }
 
-impl RunSpec {
-    /// Replaces the triggers, also in the settings that the run records. The nodes keep their kind of disk.
-    pub(crate) fn replace_triggers(&mut self, triggers: Vec<Trigger>) {
-        if self.nemesis.triggers.triggers.is_empty() {
-            return;
-        }
-        match triggers.as_slice() {
-            [] => self.record.set_flag("trigger", "none"),
-            triggers => self.record.set_flag("trigger", &itertools::join(triggers, "\n")),
-        }
-        self.nemesis.triggers.triggers = triggers;
-    }
-}
-
 /// Returns true unless the exclusions forbid this target for this fault.
 pub(crate) fn may_target(spec: &RunSpec, fault: &Fault, select: &Select) -> bool {
     let exclusions = spec.nemesis.exclusions.iter();

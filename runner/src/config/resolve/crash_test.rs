@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use crate::config::RunConfig;
-use crate::config::spec::RunSpec;
 
 /// The flags of a run that `tribunal crash-test` also has.
-const OWN_FLAGS: [&str; 7] = [
+const OWN_FLAGS: [&str; 8] = [
+    "allow-untested",
     "system",
     "network",
     "workload",
@@ -38,14 +38,10 @@ pub(crate) fn restrict_settings(config: &mut RunConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Records the command that repeats `spec`, if it is a crash test.
-pub(crate) fn record_command(spec: &mut RunSpec, requested: &RunConfig) {
-    if !spec.config.crash_test {
-        return;
-    }
-    let mut flags = requested.with_seed(spec.seed).flags();
-    let defaults = RunConfig::from_words(&["--crash-test"]).flags();
-    flags.retain(|flag, value| defaults.get(flag) != Some(value));
+/// Returns the command that repeats a crash test with these settings.
+pub(crate) fn command(requested: &RunConfig) -> String {
+    let mut flags = requested.flags();
+    flags.remove("crash-test");
     let verb = match flags.keys().all(|flag| OWN_FLAGS.contains(&flag.as_str())) && flags.contains_key("system") {
         true => "crash-test",
         false => "run --crash-test",
@@ -54,5 +50,5 @@ pub(crate) fn record_command(spec: &mut RunSpec, requested: &RunConfig) {
         crate::support::program::program(),
         crate::config::settings::shell_flags(&flags),
     );
-    spec.record.command = Some(format!("{program} {verb}{flags}"));
+    format!("{program} {verb}{flags}")
 }

@@ -10,6 +10,7 @@ mod nemesis;
 pub(crate) mod tests;
 mod timing;
 mod triggers;
+mod variants;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ use crate::config::spec::{
     CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, RunRecord, RunSpec, Unavailable,
 };
 use crate::config::{Check, ClientFactory, Registry, RunConfig};
-use crate::verdict::aspect::Aspect;
+use crate::verdict::untested::Gap;
 
 const DEFAULT_WORKLOAD: &str = "register";
 pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
@@ -53,12 +54,28 @@ pub(crate) struct Request<'a> {
     pub started: String,
 }
 
-/// Registered parts that a test uses in addition to those that its settings name.
+/// The choices of a caller for which the settings have no flag.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selection {
+    /// The registered checks and faults that the test uses in addition to those that its settings name.
     pub checks: Vec<String>,
     pub faults: Vec<String>,
     pub client: Option<String>,
+    /// The command that repeats the test, if it is not `tribunal run`.
+    pub command: Option<String>,
+    /// True if `--fail-fast` does not end the run at a crash.
+    pub outlasts_crashes: bool,
+    /// True if a batch has chosen some of the settings.
+    pub is_generated: bool,
+}
+
+impl Selection {
+    pub fn generated() -> Self {
+        Self {
+            is_generated: true,
+            ..Self::default()
+        }
+    }
 }
 
 /// Validates every setting, looks up every name, and fills in the defaults.
@@ -119,7 +136,7 @@ pub(crate) fn resolve(
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
-        stops_at_crash: config.fail_fast,
+        stops_at_crash: config.fail_fast && !request.selection.outlasts_crashes,
         ok_min: config.min_ok.unwrap_or((ok_default as u64).max(1)),
     };
     let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {
@@ -148,6 +165,9 @@ pub(crate) fn resolve(
     triggers::resolve(&mut spec, &capabilities)?;
     timing::resolve(&mut spec)?;
     record_resolved_defaults(&mut spec, defaults);
+    if request.selection.is_generated {
+        spec.omit_ignored_flags();
+    }
     Ok(spec)
 }
 
@@ -187,14 +207,14 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
         );
     }
     let optional = [
-        (Aspect::Faults, config.nemesis.is_none()),
-        (Aspect::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
+        (Gap::Faults, config.nemesis.is_none()),
+        (Gap::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
     ];
     let optional = optional
         .into_iter()
         .filter_map(|(aspect, is_default)| is_default.then_some(aspect));
     let allowed = optional.chain(config.allow_untested.iter().copied()).sorted().dedup();
-    let allowed = allowed.map(Aspect::id).join(",");
+    let allowed = allowed.map(Gap::id).join(",");
     flags.extend((!allowed.is_empty()).then(|| ("allow-untested".to_owned(), allowed)));
 }
 
@@ -348,7 +368,7 @@ fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, pr
     let defaults = &capabilities.defaults;
     let mut config = with_defaults(request.config.with_seed(request.seed), defaults, profile);
     config.workload = Some(workload.to_owned());
-    let usual = with_defaults(RunConfig::from_words(&[]), defaults, &Profile::default()).flags();
+    let usual = with_defaults(RunConfig::default(), defaults, &Profile::default()).flags();
     let mut changed_flags = config.flags();
     changed_flags.retain(|flag, value| usual.get(flag) != Some(value));
     // A repetition must get the same network, even on a machine where `auto` would choose another one.
@@ -359,7 +379,7 @@ fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, pr
         flags: config.flags(),
         changed_flags,
         fault_list: config.nemesis.unwrap_or_default(),
-        command: None,
+        command: request.selection.command.clone(),
     }
 }
 

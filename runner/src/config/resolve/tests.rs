@@ -92,7 +92,7 @@ fn the_recorded_settings_resolve_to_the_same_faults() {
         (again.schedule(), &again.record.flags),
         (first.schedule(), &first.record.flags)
     );
-    assert_eq!(again.config.allow_untested, [Aspect::Faults]);
+    assert_eq!(again.config.allow_untested, [Gap::Faults]);
 }
 
 #[test]

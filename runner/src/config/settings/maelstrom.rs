@@ -91,6 +91,8 @@ pub struct MaelstromSettings {
     /// Seed for the operations, latencies and faults [default: random]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) seed: Option<u64>,
+    #[command(flatten)]
+    pub(crate) coverage: super::CoverageFlags,
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     pub(crate) runs_dir: PathBuf,

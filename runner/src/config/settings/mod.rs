@@ -1,6 +1,7 @@
 //! The settings of a run. They have the same names everywhere: as flags of `tribunal run`, in campaign files, in
 //! `run.json`, and in [`TestBuilder::set`](crate::TestBuilder::set).
 
+mod groups;
 pub mod maelstrom;
 mod recorded;
 #[doc(hidden)]
@@ -10,6 +11,7 @@ pub mod values;
 use std::ffi::OsString;
 use std::io::Read as _;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -21,6 +23,7 @@ use tribunal_world_process::Snapshots;
 
 #[doc(hidden)]
 pub use self::RunConfig as Settings;
+pub use self::groups::{CoverageFlags, CrashTestFlags, SimulationFlags};
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
 use self::values::{
@@ -28,7 +31,7 @@ use self::values::{
     positive_duration, rate, share, size,
 };
 use crate::config::settings::values::LoadShape;
-use crate::verdict::aspect::Aspect;
+use crate::verdict::untested::Gap;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
 const VALUE_BYTES_MAX: i64 = 1 << 16;
@@ -88,6 +91,10 @@ pub struct RunConfig {
     /// Share of `register` writes that delete their key; needs etcd's API [default: 0]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = share, value_name = "SHARE")]
     pub(crate) delete_share: Option<f64>,
+    /// Write some registers only once, so that a lost write is still missing at the end [default: if the consistency
+    /// model allows stale reads]
+    #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
+    pub(crate) write_once_keys: bool,
     /// How long to run the workload under faults [default: 30s; 60s in simulation]
     #[arg(help_heading = WORKLOAD, alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
@@ -182,9 +189,9 @@ pub struct RunConfig {
     /// [default: not checked, or that of the system file]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) max_outage: Option<Duration>,
-    /// Let the run pass despite these gaps in its coverage
+    /// Pass despite these gaps in the coverage, such as `faults,triggers`
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "PARTS")]
-    pub(crate) allow_untested: Vec<Aspect>,
+    pub(crate) allow_untested: Vec<Gap>,
     /// Minimum number of successful operations for a pass [default: 10 per second of --time-limit, fewer at low rates]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) min_ok: Option<u64>,
@@ -216,7 +223,7 @@ pub struct RunConfig {
     #[arg(help_heading = RESULTS, hide_short_help = true, long)]
     #[serde(skip)]
     pub(crate) keep_data: bool,
-    /// Stop at the first violation or crash, then check and report as usual
+    /// End the workload at the first violation or crash, then check and report as usual
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub(crate) fail_fast: bool,
@@ -229,6 +236,14 @@ fn plain_name(text: &str) -> Result<String, &'static str> {
         return Err("use only letters, digits, `-`, `_` and `.`, and do not start with `.`");
     }
     Ok(text.to_owned())
+}
+
+/// The settings of `tribunal run` without any flag.
+impl Default for RunConfig {
+    fn default() -> Self {
+        static DEFAULTS: LazyLock<RunConfig> = LazyLock::new(|| RunConfig::from_words(&[]));
+        DEFAULTS.clone()
+    }
 }
 
 impl RunConfig {
@@ -295,6 +310,15 @@ impl RunConfig {
     /// Sets the directory for run directories.
     pub fn write_into(&mut self, runs_dir: PathBuf) {
         self.runs_dir = runs_dir;
+    }
+
+    /// Returns the same settings, with the gaps in coverage that `flags` allow.
+    #[doc(hidden)]
+    pub fn allowing(&self, flags: &CoverageFlags) -> Self {
+        Self {
+            allow_untested: flags.allow_untested.clone(),
+            ..self.clone()
+        }
     }
 
     /// Returns the same settings with this seed.

@@ -18,7 +18,7 @@ use super::RunConfig;
 use super::secrets::redact_argument;
 
 /// The flags that a run records, with their defaults.
-static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::from_words(&[]).fields());
+static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::default().fields());
 
 impl RunConfig {
     fn fields(&self) -> Map<String, Value> {
@@ -44,7 +44,7 @@ impl RunConfig {
         let config = Self {
             system,
             runs_dir,
-            ..Self::from_words(&[])
+            ..Self::default()
         };
         config.repeating(from)
     }
@@ -196,7 +196,7 @@ mod tests {
         delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \
         nemesis=kill,pause nemesis-interval=2s network=auto nodes=5 op-timeout=1s500ms overlap=2 rate=200 seed=9 \
         snapshot-catchup-entries=4 snapshot-count=8 system=etcd time-limit=1m trigger=crash-points\nobserve \
-        upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation";
+        upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation write-once-keys=true";
 
     #[test]
     fn exactly_the_reviewed_flags_are_recorded_as_they_are_written() {

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use tribunal_history::{NodeId, Outcome, Property, Record, Report};
+use tribunal_history::{NodeId, Property, Record, Report};
 use tribunal_reports::plural;
 
 use super::points::{CrashPointCounts, is_log};
-use crate::verdict::aspect::Aspect;
+use crate::verdict::{Assessment, BuiltIn};
 
 /// The name of the file in the run directory.
 pub(crate) const FILE: &str = "triggers.json";
@@ -91,7 +91,7 @@ impl TriggerRecord {
     /// Every trigger was requested, so each must fire.
     fn fired(&self) -> Property {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
-        let verdict = if idle.is_empty() { Outcome::Pass } else { Outcome::Fail };
+        let fewest = self.triggers.iter().map(|count| count.fired).min().unwrap_or(0);
         let idle = idle.iter().map(|count| match count.skipped {
             0 => format!("not tried: `{}` never fired", count.trigger),
             _ => format!(
@@ -102,7 +102,7 @@ impl TriggerRecord {
         let fired = fired
             .iter()
             .map(|count| format!("`{}` fired {}", count.trigger, plural(count.fired, "time")));
-        Aspect::Triggers.property(verdict, idle.chain(fired).join("; "))
+        BuiltIn::Triggers.property(Assessment::counted(fewest, idle.chain(fired).join("; ")).required())
     }
 
     /// A search must try half of the file operations that it saw. It cannot try all: some occur only at the first
@@ -142,18 +142,21 @@ impl TriggerRecord {
         let has_files = self.points.0.keys().any(|name| !is_log(name));
         let decisive = self.points.0.iter().filter(|(name, _)| is_log(name) != has_files);
         let tried = decisive.clone().filter(|(_, point)| point.tried > 0).count();
-        if !self.sees_files {
-            Aspect::CrashPoints.untested(true, detail)
+        let assessment = if !self.sees_files {
+            Assessment::untested(detail)
         } else if tried == 0 || tried * 2 < decisive.count() {
-            Aspect::CrashPoints.untested(true, detail + "; raise --time-limit")
+            Assessment::untested(detail + "; raise --time-limit")
         } else {
-            Aspect::CrashPoints.property(Outcome::Pass, detail)
-        }
+            Assessment::counted(tried, detail)
+        };
+        BuiltIn::CrashPoints.property(assessment.required())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::super::points::PointCounts;
     use super::*;
     use crate::config::nemesis::trigger::LOG_PREFIX;
@@ -180,5 +183,21 @@ mod tests {
             [Outcome::Fail, Outcome::Fail, Outcome::Pass]
         );
         assert_eq!(verdict(12, false), Outcome::Fail);
+    }
+
+    #[test]
+    fn every_trigger_must_fire() {
+        BuiltIn::Triggers.assert_both_sides([[2, 1], [2, 0]].map(|counts| {
+            let count = |fired| TriggerCount {
+                trigger: "kill on restart".to_owned(),
+                fired,
+                skipped: 0,
+            };
+            let record = TriggerRecord {
+                triggers: counts.map(count).into(),
+                ..TriggerRecord::default()
+            };
+            record.fired()
+        }));
     }
 }

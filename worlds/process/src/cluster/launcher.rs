@@ -184,7 +184,7 @@ impl Launcher {
 }
 
 /// Returns the command and the files of a role's nodes.
-fn node_command<'a>(file: &'a SystemFile, role: &'a Role) -> Result<&'a NodeCommand, WorldError> {
+pub(super) fn node_command<'a>(file: &'a SystemFile, role: &'a Role) -> Result<&'a NodeCommand, WorldError> {
     match (&role.node, &file.nodes) {
         (Some(node), _) | (None, Nodes::Started(node)) => Ok(node),
         (None, Nodes::Running(_)) => Err(WorldError::Closed),

@@ -7,14 +7,17 @@ use std::time::{Duration, Instant};
 use tribunal_world_process::disk::model::{Fate, Level};
 use tribunal_world_process::log_tail;
 
-use super::SearchWorker;
-use crate::commands::crash::execute::Execution;
+use super::{Checked, SearchWorker};
+use crate::commands::crash::execute::{BREAKS_PROTOCOL, Execution};
 use crate::commands::crash::explain::{Condition, CrashFinding, FailedState};
 use crate::commands::crash::recording::{CrashKind, CrashState, history};
 use crate::support::threads::lock;
 
 /// Time after which the reduction of a failing state ends.
 const REDUCTION_TIME: Duration = Duration::from_secs(8);
+
+/// Number of recoveries from a state that does not always fail.
+const RECOVERIES: u32 = 5;
 
 /// Number of findings after which further failing states are only counted.
 const FINDINGS_MAX: usize = 10;
@@ -28,7 +31,10 @@ impl SearchWorker<'_> {
         );
         let needs_reads = symptom.finding.is_some()
             && state.recording.kind == CrashKind::AfterKill
-            && self.check(&history(&state.steps(false), &execution.steps))?.is_none();
+            && !matches!(
+                self.check(&history(&state.steps(false), &execution.steps))?,
+                Checked::Violated(_)
+            );
         let losses = state.model().unsynced().cause(&state.loss);
         let mut conditions = BTreeSet::from_iter(losses.into_iter().map(Condition::Loses));
         conditions.extend((!state.is_ext4()).then_some(Condition::Posix));
@@ -55,14 +61,20 @@ impl SearchWorker<'_> {
             return Ok(());
         }
         let spec = &self.shared.test.spec;
-        // The machine may have been slow, and a client may remember the state before this one.
-        if failed.symptom.is_timeout || had_client {
-            let Some(again) = self.retry(failed.state, spec.checks.liveness_bound).await? else {
+        let is_excusable = failed.symptom.is_timeout || had_client && failed.symptom.kind == BREAKS_PROTOCOL;
+        match self.retry(failed.state.clone(), spec.checks.liveness_bound).await? {
+            Some(again) if is_excusable => failed = again,
+            Some(_) => {}
+            // The first wait is shorter than the liveness bound, and a client may still have its old connection.
+            None if is_excusable => {
                 self.stale_clients += u32::from(had_client);
+                let retried = &mut lock(&self.shared.results).retried;
+                *retried = (retried.0 + 1, failed.symptom.kind);
                 return Ok(());
-            };
-            failed = again;
+            }
+            None => return self.report_intermittent(failed).await,
         }
+
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
         let deadline = Instant::now() + REDUCTION_TIME;
         if !failed.is_ext4() {
@@ -86,6 +98,27 @@ impl SearchWorker<'_> {
             }
         }
         self.shared.stop.fetch_or(spec.config.fail_fast, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Adds the finding for a state that has failed once and recovered once. Such a state cannot be reduced.
+    async fn report_intermittent(&mut self, failed: FailedState) -> anyhow::Result<()> {
+        let mut failures = 1;
+        for _ in 2..RECOVERIES {
+            let again = self.retry(failed.state.clone(), self.patience()).await?;
+            failures += u32::from(again.is_some_and(|again| again.is_like(&failed)));
+        }
+
+        if !self.is_known(&failed) {
+            let mut finding = CrashFinding::new(failed);
+            if !self.shared.is_stopped() {
+                finding.note_rate(failures, RECOVERIES);
+            }
+            self.add_finding(finding);
+        }
+        self.shared
+            .stop
+            .fetch_or(self.shared.test.spec.config.fail_fast, Ordering::SeqCst);
         Ok(())
     }
 

@@ -70,6 +70,11 @@ pub(super) const RULES: &[FlagRule] = &[
         reason: "this workload has no number of keys to choose",
     },
     IgnoreRule {
+        settings: "write-once-keys",
+        when: |spec, _| !runs(spec, "register") || spec.system.has_virtual_time,
+        reason: "it applies only to the workload register on real processes",
+    },
+    IgnoreRule {
         settings: "value-bytes",
         when: |spec, _| is_built_in(spec) && !uses_etcd_api(spec),
         reason: "this client gets plain numbers; only the client for etcd's API pads its values",

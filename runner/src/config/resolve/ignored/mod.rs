@@ -16,8 +16,9 @@ pub use self::keys::FileKeys;
 use crate::config::RunConfig;
 use crate::config::spec::RunSpec;
 
-/// The flags that a search draws without asking whether its test can use them.
-const DRAWN_FLAGS: [&str; 6] = [
+/// The flags that a batch sets without asking whether its test can use them.
+const DRAWN_FLAGS: [&str; 7] = [
+    "write-once-keys",
     "keys",
     "read-share",
     "nemesis-interval",
@@ -107,7 +108,7 @@ impl SettingUsage {
 
 impl RunSpec {
     /// Removes drawn flags without an effect from the command that repeats the run, which would warn about them.
-    pub(crate) fn omit_ignored_flags(&mut self) {
+    pub(super) fn omit_ignored_flags(&mut self) {
         for flag in DRAWN_FLAGS {
             let value = self.record.changed_flags.get(flag);
             if value.is_some_and(|value| flags::reason(flag, value, self).is_some()) {

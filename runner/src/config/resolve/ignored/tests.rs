@@ -79,6 +79,7 @@ const FLAG_CASES: &str = "
     --max-outage=5s | etcd --crash-test | etcd
     --overlap=2 | etcd --crash-test | etcd
     --keep-data | etcd --crash-test | etcd
+    --write-once-keys | etcd -w lock | etcd
     --keys=3 | local -w own | local -w register
     --keys=3 | etcd -w lock | etcd -w watch
     --value-bytes=9 | local | etcd
@@ -106,6 +107,7 @@ const KEY_CASES: &str = "
     timeouts.leader = '1s' | local | local leader='true'
     timeouts.holds = '1s' | local | local holds='true'
     timeouts.client = '1s' | api | local
+    client.failover = true | local | local client.route='leader'
     integrity = 'true' | ssh | local
     search.nodes = [3] | running | local
     guarantees.set = 'eventual' | local | local client.functions.set=['read','add']

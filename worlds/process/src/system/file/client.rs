@@ -9,10 +9,9 @@ use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url};
 use tribunal_history::NodeId;
 use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 
-use super::Spanned;
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
-use super::{ClientKind, Functions, FunctionsByName, Nodes};
+use super::{ClientKind, Functions, FunctionsByName, Nodes, Spanned};
 use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
@@ -34,6 +33,10 @@ pub(crate) struct ClientTable {
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
+    /// With `route = "leader"`: true if any majority of the nodes elects a leader by itself, as in Raft. After the
+    /// faults, a run then pauses the leader, and requires the followers to take over. Default: false.
+    #[serde(default)]
+    pub failover: bool,
     /// The share of the operations of built-in workloads that read, between 0 and 1. Default: about half, and 0.03 for
     /// `set`.
     pub read_share: Option<Spanned<f64>>,

@@ -32,6 +32,8 @@ pub struct Details {
     pub roles: Roles,
     /// The nodes to which clients send their requests.
     pub route: Route,
+    /// True if any majority of the nodes elects a leader by itself.
+    pub promises_failover: bool,
     /// The share of the operations that read, if the file sets one.
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.

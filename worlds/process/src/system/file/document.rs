@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::Spanned;
 use super::client::{ClientTable, workload_of};
 use super::command::{Words, command, probe, steps};
 use super::compose::{self, ComposeKeys, Ports};
@@ -19,7 +18,7 @@ use super::options::Options;
 use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
-use super::{ClientKind, Details, Functions, Nodes, Roles, SystemFile};
+use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, SystemFile};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
 use crate::host::HostKind;
@@ -203,6 +202,7 @@ impl Document {
             .as_ref()
             .map(|client| client.get_ref().route)
             .unwrap_or_default();
+        let promises_failover = self.client.as_ref().is_some_and(|client| client.get_ref().failover);
         let read_share = self
             .client
             .as_ref()
@@ -235,6 +235,7 @@ impl Document {
             compose,
             roles,
             route,
+            promises_failover,
             read_share,
             api,
             more_functions: more_functions.transpose()?.unwrap_or_default(),

@@ -11,14 +11,13 @@ use std::path::{Component, Path, PathBuf};
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
-use super::cases::{CASES_MAX, contains};
-use super::file::{RUNS_MAX, plain};
+use super::plan::{CASES_MAX, RUNS_MAX, contains, plain};
 
 /// Name of the file with the plan.
-const PLAN_FILE: &str = "campaign.json";
+pub(super) const PLAN_FILE: &str = "campaign.json";
 
 /// Name of the file with the completed runs.
-const LOG_FILE: &str = "runs.jsonl";
+pub(super) const LOG_FILE: &str = "runs.jsonl";
 
 /// Name of the directory with the run directories that are kept.
 pub const RUNS_DIR: &str = "runs";
@@ -372,7 +371,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
     Ok(())
 }
 
-fn symlink_error(path: &Path) -> FolderError {
+pub(super) fn symlink_error(path: &Path) -> FolderError {
     io_error(path)(io::Error::other(
         "its path contains a symbolic link, which could leave the campaign directory; replace the link with a copy",
     ))

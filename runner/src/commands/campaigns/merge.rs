@@ -1,74 +1,21 @@
-//! The results of a campaign: resumes them, merges shards into them, and summarizes them.
+//! Merges and summarizes stored results, which may be those of a campaign or of a search.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
-use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, Shard};
+use anyhow::bail;
+use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
 use tribunal_reports::campaign::Notes;
 
-use super::cases::{Planned, runs};
-use super::folder;
-use super::folder::{Folder, FolderError, difference, load_plan};
-use super::matching::unused_acceptances;
-use super::summary::{Comparison, Tally};
+use crate::batch::folder;
+use crate::batch::folder::{FolderError, difference, load_plan};
+use crate::batch::results::Results;
+use crate::batch::resume::has_finished;
+use crate::batch::summary::Comparison;
 use crate::commands::search::journal;
 use crate::commands::search::summary::SearchSummary;
 
-/// The directory with the results of a campaign. No other process can write to it while this exists.
-#[derive(Debug)]
-pub struct Results {
-    folder: Folder,
-    plan: CampaignPlan,
-    done: BTreeSet<Planned>,
-    /// Missing and damaged parts of merged shards.
-    problems: Vec<String>,
-}
-
 impl Results {
-    /// Creates the directory for this plan, or opens that of an interrupted campaign with the same plan.
-    ///
-    /// # Errors
-    /// Returns an error if the directory contains anything else, is in use, or cannot be written.
-    pub fn open(path: &Path, mut plan: CampaignPlan) -> Result<Self, FolderError> {
-        let folder = Folder::open(path, &mut plan)?;
-        let mut done = BTreeSet::new();
-        folder::visit(path, &plan, |run| {
-            done.insert((run.case, run.seed));
-        })?;
-        Ok(Self {
-            folder,
-            plan,
-            done,
-            problems: Vec::new(),
-        })
-    }
-
-    /// Returns the path of the directory.
-    pub fn path(&self) -> &Path {
-        self.folder.path()
-    }
-
-    /// Returns the plan of the campaign.
-    pub fn plan(&self) -> &CampaignPlan {
-        &self.plan
-    }
-
-    /// Returns the number of runs that have a result.
-    pub fn finished(&self) -> usize {
-        self.done.len()
-    }
-
-    /// Returns the runs that have no result yet.
-    pub fn pending(&self) -> Vec<Planned> {
-        runs(&self.plan).filter(|run| !self.done.contains(run)).collect()
-    }
-
-    pub(crate) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
-        self.done.insert((run.case, run.seed));
-        self.folder.append(run)
-    }
-
     /// Adds the runs of the shards, with their run directories. What cannot be read is listed in the summary.
     ///
     /// # Errors
@@ -121,29 +68,8 @@ impl Results {
         comparison: &Comparison<'_>,
         interrupted: bool,
     ) -> anyhow::Result<(CampaignSummary, Notes)> {
-        let path = self.path();
-        let mut search = journal::read(path)?.map(SearchSummary::new);
-        let mut tally = Tally::new(&self.plan);
-        let damaged = folder::visit(path, &self.plan, |mut run| {
-            if let Some(search) = &mut search {
-                search.count(&mut run);
-            }
-            tally.add(&run);
-        })?;
-        if let Some(search) = &search {
-            tally.end_search(search.shortfall());
-        }
-        let mut summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
-        let mut notes = search.map(|search| search.annotate(&mut summary)).unwrap_or_default();
-        notes.add_warnings(self.warnings(&summary));
-        tribunal_reports::campaign::write_with_notes(path, &summary, &notes)
-            .with_context(|| format!("cannot write the report in {}", path.display()))?;
-        Ok((summary, notes))
-    }
-
-    /// Returns warnings that do not affect the verdict: the `[[accepted]]` entries that match no failure of `summary`.
-    pub fn warnings(&self, summary: &CampaignSummary) -> Vec<String> {
-        unused_acceptances(&self.plan, summary)
+        let mut search = journal::read(self.path())?.map(SearchSummary::new);
+        self.write_summary(comparison, interrupted, search.as_mut().map(|search| search as _))
     }
 }
 
@@ -182,11 +108,13 @@ impl Shards {
         });
         let there: BTreeSet<u64> = parts.iter().map(|(_, plan)| plan.shard.number).collect();
         let of = common.shard.of;
-        // A shard writes its summary last, so one without a summary was killed or is still running.
-        let unfinished = parts
-            .iter()
-            .filter(|(path, _)| of > 1 && !path.join(tribunal_reports::campaign::SUMMARY_FILE).exists());
-        problems.extend(unfinished.map(|(path, _)| format!("{} did not finish; resume it", path.display())));
+        for (path, _) in parts.iter().filter(|_| of > 1) {
+            match has_finished(path) {
+                Ok(true) => {}
+                Ok(false) => problems.push(format!("{} did not finish; resume it", path.display())),
+                Err(error) => problems.push(error.to_string()),
+            }
+        }
         problems.extend(
             (1..=of)
                 .filter(|number| !there.contains(number))

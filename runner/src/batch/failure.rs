@@ -16,7 +16,7 @@ use tribunal_history::campaign::Failure;
 use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
 
-use super::file::plain;
+use super::plan::plain;
 use crate::checks::evidence::ACKNOWLEDGED;
 
 /// Returns the failures of a run with the faults `nemesis`, each once.
@@ -91,7 +91,7 @@ pub(super) fn names_invariant(id: &str) -> bool {
 
 /// Returns true if a verdict is an error or a failure. Too little coverage is no
 /// failure of the system, and other runs may make up for it.
-fn is_failure(property: &Property) -> bool {
+pub(super) fn is_failure(property: &Property) -> bool {
     match property.verdict {
         Outcome::Error => true,
         Outcome::Fail => property.class != PropertyClass::Coverage,

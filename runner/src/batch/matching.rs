@@ -5,14 +5,30 @@
 
 use std::path::{Component, Path};
 
-use tribunal_history::FaultKind;
 use tribunal_history::campaign::{Accepted, CampaignPlan, CampaignSummary, CaseSummary, SeenFailure};
+use tribunal_history::{AnomalyClass, FaultKind};
 
 use super::summary::system_of;
+use crate::verdict::BuiltIn;
 
 /// Returns the ID of a failure without its last part, the requested faults.
-pub(super) fn without_faults(id: &str) -> &str {
+fn without_faults(id: &str) -> &str {
     id.rsplit_once('/').map_or(id, |(rest, _)| rest)
+}
+
+pub(crate) fn is_lost_write(id: &str) -> bool {
+    id.split('/').nth(1) == Some(AnomalyClass::LostWrite.name())
+}
+
+/// Returns true if `id` is a lost write that only the final reads have shown, and `known` is a lost write too. Which
+/// check sees a loss first is a matter of chance.
+fn is_known_loss(known: &str, id: &str) -> bool {
+    is_lost_write(known) && is_lost_write(id) && id.split('/').next() == Some(BuiltIn::Durability.id())
+}
+
+/// Returns true if `id` is a recurrence of the failure `known` of a baseline.
+pub(super) fn is_same_failure(known: &str, id: &str) -> bool {
+    without_faults(known) == without_faults(id) || is_known_loss(known, id)
 }
 
 /// Returns true if an `[[accepted]]` entry matches a failure of a campaign with these cases.
@@ -30,7 +46,8 @@ pub(super) fn accepts(accepted: &Accepted, failure: &SeenFailure, cases: &[CaseS
                 .and_then(|name| name.strip_prefix(wanted.as_str()))
                 .is_some_and(|version| version.is_empty() || version.starts_with([' ', ',']))
     };
-    (is_prefix || has_other_faults) && accepted.system.as_ref().is_none_or(is_its_system)
+    (is_prefix || has_other_faults || is_known_loss(&accepted.failure, &failure.id))
+        && accepted.system.as_ref().is_none_or(is_its_system)
 }
 
 /// Returns the `--system` of `cases` that corresponds to `system` in the baseline: the same path, or else a system

@@ -1,0 +1,19 @@
+//! Many tests as one: their jobs, budget and interruption, their stored results, and their summary.
+//!
+//! A command supplies a `TestSource`, and `Batch` runs its tests. Campaigns and searches also keep their results
+//! in a directory, from which they can be resumed, merged, and compared with known failures.
+
+mod executor;
+pub mod failure;
+pub mod folder;
+pub(crate) mod matching;
+pub(crate) mod plan;
+pub(crate) mod record;
+pub(crate) mod results;
+pub(crate) mod resume;
+pub mod summary;
+mod totals;
+
+pub(crate) use self::executor::{Batch, Ended, TestSource};
+pub use self::executor::{StopRule, in_turn};
+pub use self::totals::Totals;

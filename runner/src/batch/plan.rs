@@ -1,0 +1,54 @@
+//! The runs that the plan of a campaign or a search stands for.
+
+use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
+
+/// Largest number of combinations in a campaign: no one would read the results of more.
+pub(crate) const CASES_MAX: u64 = 10_000;
+
+/// Largest number of runs in a campaign: more would be a mistake in the file.
+pub const RUNS_MAX: u64 = 1_000_000;
+
+/// A run of a campaign: the index of its case, and its seed.
+pub type Planned = (usize, u64);
+
+/// Returns the runs of a campaign that belong to this shard: every case with its first seed, then with its second, and
+/// so on, so that a budget cuts seeds and not cases.
+pub fn runs(plan: &CampaignPlan) -> impl Iterator<Item = Planned> + '_ {
+    let rounds = plan.cases.iter().map(|case| case.seeds).max().unwrap_or(0);
+    let Shard { number, of } = plan.shard;
+    (0..rounds).flat_map(move |round| {
+        let cases = plan.cases.iter().enumerate();
+        cases
+            .filter(move |(index, case)| round < case.seeds && (*index as u64 + round) % of == number - 1)
+            .map(move |(index, case)| (index, first_seed(plan.block, case) + round))
+    })
+}
+
+/// Returns true if a run belongs to this campaign, in any shard.
+pub fn contains(plan: &CampaignPlan, (case, seed): Planned) -> bool {
+    plan.cases.get(case).is_some_and(|case| {
+        let first = first_seed(plan.block, case);
+        (first..first + case.seeds).contains(&seed)
+    })
+}
+
+/// Returns the first seed of a case in a block. Blocks have no seed in common.
+fn first_seed(block: u64, case: &CampaignCase) -> u64 {
+    (block - 1) * case.seeds + 1
+}
+
+/// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.
+pub(crate) fn plain(text: &str) -> String {
+    let mut name = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            c if c.is_ascii_alphanumeric() || "-_".contains(c) => name.push(c),
+            // Readers of JUnit files take a dot for the end of a package name.
+            '.' => name.push('_'),
+            _ if name.is_empty() || name.ends_with('-') => {}
+            _ => name.push('-'),
+        }
+    }
+    let name = name.trim_end_matches('-');
+    if name.is_empty() { "campaign" } else { name }.to_owned()
+}

@@ -1,0 +1,60 @@
+//! Turns the end of a test into the result that a batch stores.
+
+use std::path::Path;
+
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, Failure};
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{PropertyClass, Report};
+
+use super::failure::failures;
+use crate::backend::Test;
+
+pub(crate) fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
+    CampaignRun {
+        case: 0,
+        seed: 0,
+        failures: failures(&report, &test.spec.record.fault_list),
+        system: report.run.system,
+        outcome: report.verdict.outcome,
+        headline: report.verdict.headline,
+        ok: report.operations.iter().map(|count| count.ok).sum(),
+        properties: report.properties,
+        took_ms: 0,
+        command: test.command(),
+        dir,
+    }
+}
+
+/// Creates the record of a run without a report.
+pub(crate) fn harness_error(why: &str) -> CampaignRun {
+    CampaignRun {
+        case: 0,
+        seed: 0,
+        system: String::new(),
+        outcome: RunOutcome::HarnessError,
+        headline: why.to_owned(),
+        properties: Vec::new(),
+        failures: vec![Failure {
+            id: "harness".to_owned(),
+            property: "harness".to_owned(),
+            class: PropertyClass::Harness,
+            sentence: why.to_owned(),
+            after: None,
+        }],
+        ok: 0,
+        took_ms: 0,
+        command: String::new(),
+        dir: None,
+    }
+}
+
+/// Removes the directories of the cases that have kept no run.
+pub(crate) fn remove_empty_case_dirs(runs_dir: &Path, plan: &CampaignPlan) {
+    for case in &plan.cases {
+        // The link to the newest run means nothing among seeds, and copies of the directory would duplicate it.
+        let _ = std::fs::remove_file(runs_dir.join(&case.name).join("latest"));
+        let _ = std::fs::remove_dir(runs_dir.join(&case.name));
+    }
+    // Succeeds only if the directory is empty.
+    let _ = std::fs::remove_dir(runs_dir);
+}

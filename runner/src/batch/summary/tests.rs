@@ -1,0 +1,371 @@
+use tribunal_history::campaign::{Accepted, CampaignCase, Shard};
+
+use super::*;
+use crate::batch::matching::unused_acceptances;
+use crate::verdict::outcome::FailOn;
+
+pub(crate) fn plan(accepted: &[(&str, &str)]) -> CampaignPlan {
+    CampaignPlan {
+        name: "nightly".to_owned(),
+        block: 1,
+        shard: Shard::WHOLE,
+        started: "today".to_owned(),
+        tribunal_version: String::new(),
+        cases: vec![CampaignCase {
+            name: "builtin.register".to_owned(),
+            flags: Vec::new(),
+            seeds: 3,
+        }],
+        accepted: accepted
+            .iter()
+            .map(|(failure, until)| Accepted {
+                failure: (*failure).to_owned(),
+                system: None,
+                reason: "issue 7".to_owned(),
+                until: (*until).to_owned(),
+            })
+            .collect(),
+    }
+}
+
+pub(crate) fn run(seed: u64, failures: &[&str], coverage: Outcome) -> CampaignRun {
+    let property = |id: &str, class, verdict| Property {
+        id: id.to_owned(),
+        title: id.to_owned(),
+        class,
+        verdict,
+        detail: format!("of seed {seed}"),
+    };
+    let linearizable = if failures.is_empty() {
+        Outcome::Pass
+    } else {
+        Outcome::Fail
+    };
+    CampaignRun {
+        case: 0,
+        seed,
+        system: "builtin 0.1.0".to_owned(),
+        outcome: RunOutcome::Pass,
+        headline: "x".to_owned(),
+        properties: vec![
+            property("linearizable", PropertyClass::Safety, linearizable),
+            property("faults", PropertyClass::Coverage, coverage),
+        ],
+        failures: failures
+            .iter()
+            .map(|id| Failure {
+                id: (*id).to_owned(),
+                property: "linearizable".to_owned(),
+                class: PropertyClass::Safety,
+                sentence: format!("seed {seed}"),
+                after: None,
+            })
+            .collect(),
+        ok: 10,
+        took_ms: 1000,
+        command: format!("tribunal run --seed {seed}"),
+        dir: None,
+    }
+}
+
+pub(crate) fn summary(
+    plan: &CampaignPlan,
+    runs: &[CampaignRun],
+    baseline: Option<&CampaignSummary>,
+) -> CampaignSummary {
+    let mut tally = Tally::new(plan);
+    runs.iter().for_each(|run| tally.add(run));
+    let comparison = Comparison {
+        baseline,
+        only_new: false,
+        today: "2026-12-21",
+        policy: &ExitPolicy::default(),
+    };
+    tally.finish(&comparison, Vec::new(), false)
+}
+
+fn reported(summary: &CampaignSummary) -> Vec<(&str, FailureStatus, u64)> {
+    let failures = summary.failures.iter();
+    failures
+        .map(|failure| (failure.id.as_str(), failure.status, failure.runs))
+        .collect()
+}
+
+#[test]
+fn failures_are_new_known_or_gone() {
+    use FailureStatus::{Gone, Known, New};
+    let plan = plan(&[]);
+    let first = summary(
+        &plan,
+        &[run(1, &["a"], Outcome::Pass), run(2, &["a", "b"], Outcome::Pass)],
+        None,
+    );
+    assert_eq!(reported(&first), [("a", New, 2), ("b", New, 1)]);
+    assert_eq!(first.headline, "2 new failures · 2 of 3 runs of 1 case");
+    let all = |ids: &[&str]| {
+        [
+            run(1, ids, Outcome::Pass),
+            run(2, &[], Outcome::Pass),
+            run(3, &[], Outcome::Pass),
+        ]
+    };
+    let second = summary(&plan, &all(&["a", "c"]), Some(&first));
+    assert_eq!(reported(&second), [("c", New, 1), ("a", Known, 1), ("b", Gone, 0)]);
+    assert_eq!(second.exit_code, 1);
+    let third = summary(&plan, &all(&["b"]), Some(&second));
+    assert_eq!(reported(&third)[0], ("b", Known, 1), "it has come back");
+}
+
+#[test]
+fn symptoms_of_one_failure_are_one_failure_and_known_by_any_of_them() {
+    use FailureStatus::{Follows, Known, New};
+    let plan = plan(&[]);
+    let with = |seed, ids: &[&str]| {
+        let mut run = run(seed, ids, Outcome::Pass);
+        run.failures[1..]
+            .iter_mut()
+            .for_each(|failure| failure.after = Some(ids[0].to_owned()));
+        run
+    };
+    // Two workloads notice the same failure in different ways, and the least clear symptom also occurs alone.
+    let runs = [
+        with(1, &["lost", "unproved"]),
+        with(2, &["cycle", "unproved"]),
+        with(3, &["unproved"]),
+    ];
+    let first = summary(&plan, &runs, None);
+    assert_eq!(
+        reported(&first),
+        [("cycle", New, 1), ("unproved", Follows, 3), ("lost", Follows, 1)]
+    );
+    assert_eq!(
+        (first.exit_code, first.headline.as_str()),
+        (1, "1 new failure · 3 runs of 1 case")
+    );
+    let alone = summary(&plan, &[with(4, &["unproved"])], Some(&first));
+    assert_eq!(reported(&alone)[0], ("unproved", Known, 1), "the baseline had it");
+    let new = summary(
+        &plan,
+        &[with(4, &["unproved"]), with(5, &["stale", "unproved"])],
+        Some(&first),
+    );
+    assert_eq!(reported(&new)[0], ("stale", New, 1), "nothing that is known hides it");
+}
+
+#[test]
+fn no_failure_is_gone_while_runs_are_missing() {
+    let plan = plan(&[]);
+    let first = summary(&plan, &[run(1, &["a"], Outcome::Pass)], None);
+    let unfinished = summary(&plan, &[run(2, &[], Outcome::Pass)], Some(&first));
+    assert_eq!(reported(&unfinished), [("a", FailureStatus::Known, 0)]);
+    assert!(
+        unfinished.headline.starts_with("no failure in "),
+        "{}",
+        unfinished.headline
+    );
+    let all = [1, 2, 3].map(|seed| run(seed, &[], Outcome::Pass));
+    assert_eq!(
+        reported(&summary(&plan, &all, Some(&unfinished))),
+        [("a", FailureStatus::Gone, 0)]
+    );
+}
+
+#[test]
+fn a_symptom_is_not_a_new_failure() {
+    let second = |seed| {
+        let mut run = run(seed, &["a", "b"], Outcome::Pass);
+        run.failures[1].after = Some("a".to_owned());
+        run
+    };
+    let status = |plan: &CampaignPlan, runs: &[CampaignRun]| {
+        let summary = summary(plan, runs, None);
+        let status = summary
+            .failures
+            .iter()
+            .find(|failure| failure.id == "b")
+            .map(|failure| failure.status);
+        (status.expect("it is there"), summary.exit_code)
+    };
+    assert_eq!(status(&plan(&[]), &[second(1), second(2)]), (FailureStatus::Follows, 1));
+    let alone = run(3, &["b"], Outcome::Pass);
+    assert_eq!(
+        status(&plan(&[]), &[second(1), alone.clone()]),
+        (FailureStatus::Follows, 1)
+    );
+    assert_eq!(status(&plan(&[]), &[alone, second(1)]), (FailureStatus::Follows, 1));
+    // An accepted failure hides nothing.
+    assert_eq!(
+        status(&plan(&[("a", "2027-01-01")]), &[second(1)]),
+        (FailureStatus::New, 1)
+    );
+}
+
+#[test]
+fn an_accepted_failure_counts_again_after_its_date() {
+    let runs = [run(1, &["linearizable/stale-read/x"], Outcome::Pass)];
+    let until = |day| summary(&plan(&[("linearizable/stale-read", day)]), &runs, None);
+    let accepted = until("2026-12-21");
+    assert_eq!(
+        (accepted.exit_code, accepted.failures[0].status),
+        (0, FailureStatus::Accepted)
+    );
+    let over = until("2026-12-20");
+    assert_eq!((over.exit_code, over.failures[0].status), (1, FailureStatus::New));
+    assert!(over.failures[0].accepted.is_some(), "the report says that it was");
+    let other = summary(&plan(&[("linearizable/stale", "2027-01-01")]), &runs, None);
+    assert_eq!(other.exit_code, 1, "a prefix must end at a slash");
+}
+
+/// Returns the summary of a complete campaign on the system `toy`, in which each run has one failure.
+fn of_toy(plan: &mut CampaignPlan, path: &str, id: &str, baseline: Option<&CampaignSummary>) -> CampaignSummary {
+    plan.cases[0].flags = vec![format!("--system={path}")];
+    let runs = [1, 2, 3].map(|seed| CampaignRun {
+        system: "toy".to_owned(),
+        ..run(seed, &[id], Outcome::Pass)
+    });
+    summary(plan, &runs, baseline)
+}
+
+#[test]
+fn a_failure_stays_known_when_faults_are_added_or_the_system_file_moves() {
+    use FailureStatus::{Gone, Known, New};
+    let (stale, plan) = ("linearizable/stale-read/read/kill", &mut plan(&[]));
+    let first = of_toy(plan, "toy/store.toml", stale, None);
+    for (path, id, expected) in [
+        (
+            "toy/store.toml",
+            "linearizable/stale-read/read/kill-pause",
+            &[Known][..],
+        ),
+        ("./toy/store.toml", stale, &[Known]),
+        ("systems/toy.toml", stale, &[Known]),
+        ("toy/store.toml", "linearizable/stale-read/update/kill", &[New, Gone]),
+        ("etcd", stale, &[New, Gone]),
+    ] {
+        let failures = of_toy(plan, path, id, Some(&first)).failures;
+        let statuses = Vec::from_iter(failures.iter().map(|failure| failure.status));
+        assert_eq!(statuses, expected, "{id} on {path}");
+    }
+}
+
+#[test]
+fn an_accepted_entry_matches_by_name_or_path_and_is_a_warning_otherwise() {
+    for (failure, system, matches) in [
+        ("no-crash", "toy", true),
+        ("no-crash", "./toy/store.toml", true),
+        ("no-crash/kill-pause", "toy", true),
+        ("no-crash/wal_rs", "toy", false),
+        ("no-crash", "to", false),
+    ] {
+        let mut plan = plan(&[(failure, "2027-01-01")]);
+        plan.accepted[0].system = Some(system.to_owned());
+        let mut summary = of_toy(&mut plan, "toy/store.toml", "no-crash/kill", None);
+        assert_eq!(summary.exit_code == 0, matches, "{failure} on {system}");
+        assert_eq!(unused_acceptances(&plan, &summary).is_empty(), matches);
+        summary.cases[0].planned += 1;
+        assert_eq!(unused_acceptances(&plan, &summary), [""; 0], "a missing run may match");
+    }
+}
+
+/// A Kubernetes pod that exits with 0 has completed its index, and is not started again.
+#[test]
+fn an_interrupted_shard_never_looks_complete() {
+    let mut plan = plan(&[]);
+    plan.shard = Shard { number: 1, of: 4 };
+    let comparison = Comparison {
+        baseline: None,
+        only_new: false,
+        today: "2026-12-21",
+        policy: &ExitPolicy {
+            fail_on: [FailOn::Harness].into(),
+            expect_fail: false,
+        },
+    };
+    let code = |is_interrupted| {
+        let mut tally = Tally::new(&plan);
+        tally.add(&run(1, &["a"], Outcome::Pass));
+        tally.finish(&comparison, Vec::new(), is_interrupted).exit_code
+    };
+    assert_eq!([false, true].map(code), [0, 130]);
+}
+
+#[test]
+fn coverage_is_met_if_any_run_of_a_case_meets_it() {
+    let plan = plan(&[]);
+    let [poor, good] = [Outcome::Fail, Outcome::Pass].map(|coverage| run(1, &[], coverage));
+    assert_eq!(summary(&plan, &[poor.clone(), good], None).outcome, RunOutcome::Pass);
+    let alone = summary(&plan, std::slice::from_ref(&poor), None);
+    assert_eq!(alone.outcome, RunOutcome::InsufficientCoverage);
+    assert!(
+        alone
+            .headline
+            .starts_with("not enough was tested: of seed 1 (to accept this"),
+        "{}",
+        alone.headline
+    );
+    let mut part = plan.clone();
+    part.shard = Shard { number: 1, of: 3 };
+    assert_eq!(
+        summary(&part, &[poor], None).outcome,
+        RunOutcome::Pass,
+        "the merged campaign evaluates coverage"
+    );
+    assert_eq!(summary(&plan, &[], None).outcome, RunOutcome::InsufficientCoverage);
+}
+
+#[test]
+fn case_without_a_run_prevents_a_pass_unless_that_is_allowed() {
+    let mut plan = plan(&[]);
+    plan.cases.push(CampaignCase {
+        name: "etcd.register".to_owned(),
+        ..plan.cases[0].clone()
+    });
+    let mut tally = Tally::new(&plan);
+    tally.add(&run(1, &[], Outcome::Pass));
+    let incomplete = tally.every_case_ran();
+    assert_eq!(only_new(tally.clone(), None).exit_code, 3);
+
+    tally.allowed.push(Gap::Cases);
+    let accepted = only_new(tally.clone(), None);
+    assert!(
+        accepted.exit_code == 0 && accepted.headline.contains("not tested: some cases"),
+        "{accepted:?}"
+    );
+
+    tally.add(&CampaignRun {
+        case: 1,
+        ..run(1, &[], Outcome::Pass)
+    });
+    BuiltIn::Cases.assert_both_sides([tally.every_case_ran(), incomplete]);
+}
+
+fn only_new(tally: Tally<'_>, baseline: Option<&CampaignSummary>) -> CampaignSummary {
+    let comparison = Comparison {
+        baseline,
+        only_new: true,
+        today: "2026-12-21",
+        policy: &ExitPolicy::default(),
+    };
+    tally.finish(&comparison, Vec::new(), false)
+}
+
+#[test]
+fn known_stale_read_does_not_hide_a_lost_write() {
+    let [stale, lost] = ["linearizable/stale-read/read/all", "durability/lost-write/read/all"];
+    let mut both = run(1, &[stale, lost], Outcome::Pass);
+    both.failures[1].after = Some(stale.to_owned());
+    let code = |accepted: &[&str], known: &[&str]| {
+        let baseline = summary(&plan(&[]), &[run(1, known, Outcome::Pass)], None);
+        let plan = plan(&Vec::from_iter(accepted.iter().map(|id| (*id, "2099-01-01"))));
+        let mut tally = Tally::new(&plan);
+        tally.add(&both);
+        only_new(tally, Some(&baseline)).exit_code
+    };
+
+    assert_eq!(code(&["linearizable/stale-read"], &[]), 1);
+    assert_eq!(code(&[], &[stale]), 1);
+
+    // Before there were final reads, the same loss was found by another check.
+    assert_eq!(code(&["linearizable/stale-read", "linearizable/lost-write"], &[]), 0);
+    assert_eq!(code(&[], &[stale, "linearizable/lost-write/read/all"]), 0);
+}

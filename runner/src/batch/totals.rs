@@ -1,0 +1,107 @@
+//! Counts the outcomes of a batch.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use itertools::Itertools as _;
+use tribunal_history::report::RunOutcome;
+use tribunal_reports::plural;
+
+use crate::verdict::outcome::combine;
+
+/// The number of tests with each outcome.
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    /// By the words for the outcome.
+    counts: BTreeMap<&'static str, (RunOutcome, u64)>,
+    tests: u64,
+}
+
+impl Totals {
+    /// Counts a test. One with only accepted failures has no outcome.
+    pub(crate) fn add(&mut self, outcome: Option<RunOutcome>) {
+        self.tests += 1;
+        if let Some(outcome) = outcome {
+            self.counts.entry(words(outcome)).or_insert((outcome, 0)).1 += 1;
+        }
+    }
+
+    pub(crate) fn tests(&self) -> u64 {
+        self.tests
+    }
+
+    pub(crate) fn count(&self, outcome: RunOutcome) -> u64 {
+        self.counts.get(words(outcome)).map_or(0, |(_, count)| *count)
+    }
+
+    /// Returns the outcome of different tests, each of which has to pass.
+    pub fn outcome(&self) -> RunOutcome {
+        combine(self.outcomes())
+    }
+
+    /// Returns the outcome of repetitions of one test. Their witnesses add up, so one with enough coverage makes up for
+    /// the others.
+    pub fn outcome_of_repetitions(&self) -> RunOutcome {
+        combine(
+            self.outcomes()
+                .filter(|outcome| *outcome != RunOutcome::InsufficientCoverage),
+        )
+    }
+
+    fn outcomes(&self) -> impl Iterator<Item = RunOutcome> {
+        self.counts.values().map(|(outcome, _)| *outcome)
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} of {} failed",
+            self.count(RunOutcome::Violation),
+            plural(self.tests, "run")
+        )?;
+
+        let others = self.outcomes().filter(|outcome| *outcome != RunOutcome::Violation);
+        let others = others
+            .map(|outcome| format!("{} {}", self.count(outcome), words(outcome)))
+            .join(", ");
+        if others.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " ({others})")
+        }
+    }
+}
+
+fn words(outcome: RunOutcome) -> &'static str {
+    match outcome {
+        RunOutcome::Pass => "passed",
+        RunOutcome::Interrupted => "interrupted",
+        RunOutcome::Inconclusive => "inconclusive",
+        RunOutcome::InsufficientCoverage => "with insufficient coverage",
+        RunOutcome::HarnessError => "with a harness error",
+        RunOutcome::Violation => "violated",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use RunOutcome::{HarnessError, InsufficientCoverage, Pass, Violation};
+
+    use super::*;
+
+    #[test]
+    fn only_repetitions_make_up_for_missing_coverage() {
+        let mut totals = Totals::default();
+        for (added, expected) in [
+            (InsufficientCoverage, [InsufficientCoverage; 2]),
+            (Pass, [InsufficientCoverage, Pass]),
+            (Violation, [Violation; 2]),
+            (HarnessError, [Violation; 2]),
+        ] {
+            totals.add(Some(added));
+            assert_eq!([totals.outcome(), totals.outcome_of_repetitions()], expected);
+        }
+    }
+}

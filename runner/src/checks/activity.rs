@@ -1,0 +1,90 @@
+//! Counts the witnesses in a history. It is fed one event at a time, because a long history is not held in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_history::{Event, FaultKind, NemesisAction, NodeId, Phase, ProcessId, Seq};
+
+use super::availability::{WriteTimeline, has_written, is_write};
+
+/// What the clients of a run have achieved.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    pub outages: WriteTimeline,
+    /// Acknowledged writes that were followed by a kill, and then by a successful read.
+    pub writes_read_after_kill: u64,
+    /// Acknowledged writes that were followed by a kill.
+    pub writes_before_kill: u64,
+    /// Successful operations of the workload during which another one succeeded.
+    pub overlapping: u64,
+    /// The nodes that served an operation in each phase.
+    served: BTreeMap<Phase, BTreeSet<NodeId>>,
+    writes: u64,
+    /// The number of acknowledged writes at the start of each kill, by its step.
+    writes_at_kill: BTreeMap<u32, u64>,
+    open: BTreeMap<ProcessId, OpenOperation>,
+    last_success: Option<Seq>,
+    phase: Option<Phase>,
+}
+
+#[derive(Debug)]
+struct OpenOperation {
+    invoked: Seq,
+    node: NodeId,
+    is_write: bool,
+    writes_before_kill: u64,
+}
+
+impl Activity {
+    pub fn of(events: &[Event]) -> Self {
+        let mut activity = Self::default();
+        events.iter().for_each(|event| activity.add(event));
+        activity
+    }
+
+    /// Returns the nodes that served an operation in a phase.
+    pub fn serving_nodes(&self, phase: Phase) -> Vec<NodeId> {
+        let served = self.served.get(&phase);
+        served.into_iter().flatten().copied().collect()
+    }
+
+    pub fn add(&mut self, event: &Event) {
+        self.outages.add(event);
+        match event {
+            Event::Phase(event) => self.phase = Some(event.phase),
+            Event::Invoke(invocation) => {
+                let operation = OpenOperation {
+                    invoked: invocation.seq,
+                    node: invocation.node,
+                    is_write: is_write(&invocation.function, &invocation.input),
+                    writes_before_kill: self.writes_before_kill,
+                };
+                self.open.insert(invocation.process, operation);
+            }
+            Event::Fail(end) | Event::Info(end) => _ = self.open.remove(&end.process),
+            Event::Ok(end) => {
+                let Some((operation, phase)) = self.open.remove(&end.process).zip(self.phase) else {
+                    return;
+                };
+                self.served.entry(phase).or_default().insert(operation.node);
+                self.writes += u64::from(operation.is_write && has_written(end));
+
+                let overlaps = self.last_success.replace(end.seq) > Some(operation.invoked);
+                self.overlapping += u64::from(overlaps && phase == Phase::Safety);
+
+                // The functions of a user's workload are unknown, so any that returns something may have read.
+                if !operation.is_write || !end.output.is_null() {
+                    self.writes_read_after_kill = self.writes_read_after_kill.max(operation.writes_before_kill);
+                }
+            }
+            Event::Nemesis(event) if matches!(event.kind, FaultKind::Kill | FaultKind::Crash) => match event.action {
+                NemesisAction::Start => _ = self.writes_at_kill.insert(event.step, self.writes),
+                NemesisAction::Effective => {
+                    let writes = self.writes_at_kill.remove(&event.step).unwrap_or_default();
+                    self.writes_before_kill = self.writes_before_kill.max(writes);
+                }
+                NemesisAction::NoEffect | NemesisAction::Stop | NemesisAction::Error => {}
+            },
+            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Collects the properties of a finished run.
+
+use itertools::Itertools as _;
+use tribunal_checker::Consistency;
+use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome};
+use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Schedule};
+use tribunal_nemesis::Coverage;
+
+use super::activity::Activity;
+use super::agreement::Difference;
+use super::availability::AvailabilityCheck;
+use super::coverage::CoverageAccount;
+use super::evidence::Snapshots;
+use super::exercised;
+use super::liveness::{self, STALL_MAX};
+use super::load::MachineLoad;
+use super::observations::{self, Measurements, Observations};
+use crate::config::spec::RunSpec;
+use crate::config::{CheckResult, History, check, planted};
+use crate::support::grouped;
+use crate::verdict::headline::cause_first;
+use crate::verdict::outcome::outcome;
+use crate::verdict::untested::allow;
+use crate::verdict::{Assessment, BuiltIn, caveat, severity, tested};
+
+/// A recorded history with its counts and the results of its checks.
+pub(crate) struct CheckedHistory<'a> {
+    /// All events, or those that are not part of operations if the history is too long to hold.
+    pub events: &'a [Event],
+    pub activity: Activity,
+    /// The counts of operations by function.
+    pub counts: Vec<FunctionCounts>,
+    /// One result for each check of the test.
+    pub results: Vec<CheckResult>,
+}
+
+impl<'a> CheckedHistory<'a> {
+    /// Applies every check of a run to a history that is held in memory.
+    pub fn of(spec: &RunSpec, events: &'a [Event]) -> Self {
+        let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
+        let checks = spec.checks.history.iter();
+        Self {
+            events,
+            activity: Activity::of(events),
+            results: checks.map(|each| check::run(&**each, &history)).collect(),
+            counts: tribunal_reports::function_counts(history.operations()),
+        }
+    }
+}
+
+/// Everything that is known about a run beside its history.
+#[derive(Clone, Copy)]
+pub(crate) struct FinishedRun<'a> {
+    pub spec: &'a RunSpec,
+    pub schedule: &'a Schedule,
+    pub seen: &'a Observations,
+    pub measured: &'a Measurements,
+    pub load: &'a MachineLoad,
+}
+
+/// The results of all checks of a run.
+#[derive(Default)]
+pub(crate) struct RunResults {
+    /// The worst comes first.
+    pub properties: Vec<Property>,
+    pub findings: Vec<Finding>,
+    /// The kinds of fault that had no turn.
+    pub not_tried: Vec<FaultKind>,
+    /// The headline in case of a pass.
+    pub summary: String,
+}
+
+impl FinishedRun<'_> {
+    /// Decides every property of the run.
+    pub fn results(self, checked: &CheckedHistory<'_>, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> RunResults {
+        let spec = self.spec;
+        let ok: u64 = checked.counts.iter().map(|count| count.ok).sum();
+        let mut results = self.of_history(checked);
+        let not_exercised = exercised::property(&results.properties, &checked.counts, spec.functions());
+        self.add_replicas(checked, &mut results);
+        self.add_nodes(checked, faults, &mut results.properties);
+
+        let mut coverage = Coverage::of(self.schedule, checked.events);
+        coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
+        let Property { verdict, detail, .. } = coverage.property_with(&spec.nemesis.custom_names(), checked.events);
+        let effective = faults.iter().filter(|fault| fault.effective).count();
+        let account = CoverageAccount {
+            spec,
+            schedule: self.schedule,
+            faults,
+            not_tried: &coverage.not_tried,
+            leaders,
+            activity: &checked.activity,
+            has_empty_disks: self.measured.has_empty_disks,
+        };
+
+        let properties = &mut results.properties;
+        properties.push(self.final_reads(checked));
+        properties.push(BuiltIn::FaultsEffective.property(Assessment::adopted(verdict, effective, detail)));
+        properties.extend(self.seen.snapshots.map(Snapshots::property));
+        properties.push(tested(ok, spec.checks.ok_min));
+        properties.extend(not_exercised);
+        if self.seen.started {
+            properties.extend(account.properties());
+            properties.push(self.concurrency(checked));
+        }
+        properties.extend(checked.results.iter().filter_map(|result| result.sensitivity.clone()));
+        properties.extend(checked.activity.outages.longest_outage(faults));
+        properties.extend(
+            spec.system
+                .has_configured_client
+                .then(|| observations::clients(self.seen)),
+        );
+        properties.push(observations::harness(self.seen, self.load));
+        self.settle_coverage(properties);
+
+        results.summary = format!(
+            "{}, {}",
+            self.describe_operations(checked, ok),
+            account.summary(properties)
+        );
+        results.not_tried = coverage.not_tried;
+        cause_first(&mut results.findings);
+        results
+    }
+
+    fn of_history(self, checked: &CheckedHistory<'_>) -> RunResults {
+        let mut results = RunResults::default();
+        let RunResults {
+            properties, findings, ..
+        } = &mut results;
+        for mut result in check::with_distinct_ids(checked.results.clone()) {
+            let is_late = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
+            if self.seen.stall_max > STALL_MAX && !result.findings.is_empty() && result.findings.iter().all(is_late) {
+                inconclusive_for_stalls(&mut result.property);
+            }
+            properties.push(result.property);
+            findings.extend(result.findings);
+        }
+        properties.extend_from_slice(&self.measured.properties);
+
+        if let Some(specification) = self.spec.checks.specification() {
+            exercised::add_durability(specification, checked.events, properties, findings);
+            if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) {
+                properties.extend(exercised::queue_losses(specification, checked.events));
+            }
+        }
+        results
+    }
+
+    /// Adds what the nodes' own state shows.
+    fn add_replicas(self, checked: &CheckedHistory<'_>, results: &mut RunResults) {
+        let RunResults {
+            properties, findings, ..
+        } = results;
+        let seen = self.seen;
+        #[cfg(feature = "bundled")]
+        if let Some(audited) = &seen.audited {
+            properties.extend(audited.judged.iter().map(observations::invariant));
+            findings.extend(audited.findings.iter().cloned());
+        }
+        if let Some(agreement) = &seen.agreement {
+            properties.push(agreement.property(self.spec.cluster.nodes.into()));
+            let minimal = seen.narrowed.as_ref().map(|minimal| minimal.finding.clone());
+            findings.splice(
+                ..0,
+                minimal.or_else(|| agreement.difference.as_ref().map(Difference::finding)),
+            );
+        }
+        if let Some(dumps) = &seen.holdings {
+            properties.push(dumps.property());
+            findings.extend(dumps.finding(checked.events.last().map_or(0, Event::time_ns)));
+        }
+        properties.extend(seen.acknowledged.clone());
+    }
+
+    /// Adds the properties that the nodes kept running and serving.
+    fn add_nodes(self, checked: &CheckedHistory<'_>, faults: &[FaultSummary], properties: &mut Vec<Property>) {
+        let Self { spec, seen, load, .. } = self;
+        let events = checked.events;
+
+        // A crash comes before the lack of progress that it causes.
+        let requests = checked.counts.iter().map(FunctionCounts::total).sum();
+        properties.extend(
+            seen.faulty_code
+                .as_deref()
+                .map(|found| observations::no_panic(found, requests)),
+        );
+        properties.push(observations::no_crash(seen, requests));
+
+        let bound = spec.checks.liveness_bound;
+        if spec.clients.workload.profile().checks_liveness {
+            let served = checked.activity.serving_nodes(Phase::Liveness);
+            properties.push(liveness::recovery(bound, seen, &served, events, load));
+        }
+        if !seen.harness_errors.is_empty() {
+            return;
+        }
+
+        let probe = self.measured.followers.as_ref();
+        properties.extend(probe.map(|probe| liveness::followers(spec.failover_bound(), probe, seen, events, load)));
+        if let Some(limit) = spec.config.max_outage {
+            let check = AvailabilityCheck {
+                limit,
+                members: spec.members_min().into(),
+                events,
+                faults,
+                load,
+            };
+            properties.extend(check.properties(&checked.activity.outages));
+        }
+    }
+
+    fn final_reads(self, checked: &CheckedHistory<'_>) -> Property {
+        let profile = self.spec.clients.workload.profile();
+        let served = checked.activity.serving_nodes(Phase::FinalReads);
+        let mut property = observations::final_reads(self.seen, &served, profile.needs_final_reads);
+        self.spec.system.final_reads_id.clone_into(&mut property.id);
+        if profile.is_grow_only_set {
+            let dumps = self.seen.holdings.as_ref();
+            property.detail.extend(observations::set_sizes(checked.events));
+            property
+                .detail
+                .extend(dumps.and_then(|dumps| dumps.lacking(checked.events)));
+        }
+        property
+    }
+
+    /// Transactions that run one after the other satisfy every isolation level. A pooler can queue them without the
+    /// history showing it, so the count of a SQL client takes precedence.
+    fn concurrency(self, checked: &CheckedHistory<'_>) -> Property {
+        BuiltIn::Concurrency.property(match self.measured.overlapping_transactions {
+            Some(count) => Assessment::unrefuted(
+                if checked.activity.overlapping > 0 { count } else { 0 },
+                |count| format!("{} began while another one was open", count.of("transaction")),
+                "no two transactions were open at the same time, so isolation was not tested; raise --concurrency, \
+                 or the connection limit of the user or the pooler",
+            )
+            .required(),
+            None => Assessment::unrefuted(
+                checked.activity.overlapping,
+                |count| format!("{} overlapped with another one", count.of("successful operation")),
+                "no two successful operations overlapped; raise --concurrency or --rate",
+            ),
+        })
+    }
+
+    /// Keeps missing coverage from deciding the outcome if the user accepts it, or if it is only a symptom.
+    fn settle_coverage(self, properties: &mut Vec<Property>) {
+        allow(&self.spec.config.allow_untested, properties);
+        let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
+        if properties.iter().any(is_undecided) {
+            properties.iter_mut().for_each(inconclusive_if_coverage_failed);
+        }
+
+        let verdict = outcome(properties, self.seen.interrupted);
+        let planted = self
+            .spec
+            .record
+            .flags
+            .get("defect")
+            .filter(|_| verdict == RunOutcome::Pass);
+        properties.extend(planted.map(|names| not_caught(names)));
+        if (self.seen.is_cut_short || !self.seen.started) && verdict != RunOutcome::InsufficientCoverage {
+            properties.iter_mut().for_each(not_exercised_if_cut_short);
+        }
+        properties.sort_by_key(|property| severity(property.verdict));
+    }
+
+    /// Returns the beginning of the headline of a pass.
+    fn describe_operations(self, checked: &CheckedHistory<'_>, ok: u64) -> String {
+        let clients = &self.spec.clients;
+        let shown = checked.results.first().map(|main| {
+            let model = main.model.map(Consistency::adjective).unwrap_or_default();
+            let own = clients.workload.summary(&model, clients.keys);
+            own.unwrap_or_else(|| main.summary.clone())
+        });
+        let planted = self.spec.record.flags.get("defect");
+        let planted = planted.map(|names| format!("the planted bug {names} was not detected · "));
+        format!(
+            "{}{} successful operations {}",
+            planted.unwrap_or_default(),
+            grouped(ok),
+            shown.unwrap_or_default()
+        )
+    }
+}
+
+/// Makes a failure of coverage inconclusive. A cluster that is too slow to recover also completes too little, and the
+/// verdict must name that cause.
+fn inconclusive_if_coverage_failed(property: &mut Property) {
+    if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
+        property.verdict = Outcome::Unknown;
+    }
+}
+
+/// Makes a failure inconclusive, since the machine may have stalled the members as long as Tribunal.
+fn inconclusive_for_stalls(property: &mut Property) {
+    if property.verdict == Outcome::Fail {
+        property.verdict = Outcome::Unknown;
+        property
+            .detail
+            .push_str(" Tribunal itself was stalled, so this result is inconclusive.");
+    }
+}
+
+/// Returns the property for a planted bug that did not show, with the commands that find it.
+fn not_caught(names: &str) -> Property {
+    let mut commands = names.split(',').filter_map(planted::commands);
+    let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
+    caveat("planted-bug-caught", "The planted bug was caught", detail)
+}
+
+/// Makes a failure of coverage vacuous, since the rest of the run might have reached it.
+fn not_exercised_if_cut_short(property: &mut Property) {
+    if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
+        property.verdict = Outcome::Vacuous;
+        property.detail = format!("the run ended early ({})", property.detail);
+    }
+}

@@ -1,0 +1,316 @@
+//! Each property of a run from both sides: with a witness, violated, and without a witness.
+
+use std::time::Duration;
+
+use tribunal_history::{
+    Completion, Event, Fault, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeId, Phase, PhaseEvent,
+    ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
+};
+use tribunal_workload::{Counts, NodeProgress, NodeReads};
+
+use super::evidence::Snapshots;
+use super::load::MachineLoad;
+use super::load::tests::SECOND;
+use super::observations::{FaultyCode, FollowerProbe, Measurements, Observations};
+use super::run::{CheckedHistory, FinishedRun};
+use crate::config::capabilities::Probe;
+use crate::config::resolve::tests::resolved;
+use crate::output::report;
+use crate::verdict::BuiltIn;
+use crate::verdict::outcome::ExitPolicy;
+
+/// A healthy run on one register.
+const HEALTHY: &str = "write 1, kill, read 1, heal, read 1, final, read 1";
+
+/// Returns a history with one event each second. All operations go to n1, and a read of 0 finds no value.
+pub(crate) fn history(steps: &str) -> Vec<Event> {
+    let mut events = Vec::new();
+    let mut add = |event: &dyn Fn(Seq, u64) -> Event| {
+        let index = events.len() as u64;
+        events.push(event(Seq(index), index * SECOND));
+    };
+    let phase = |phase| move |seq, time_ns| Event::Phase(PhaseEvent { seq, time_ns, phase });
+    add(&phase(Phase::Safety));
+
+    for (step, text) in (0..).zip(steps.split_terminator(", ")) {
+        let (verb, number) = text.split_once(' ').unwrap_or((text, "0"));
+        let number: u16 = number.parse().expect("a number");
+        let value = if number == 0 {
+            Value::Null
+        } else {
+            Value::from(i64::from(number))
+        };
+        let process = ProcessId(step);
+        match verb {
+            "heal" => add(&phase(Phase::Liveness)),
+            "final" => add(&phase(Phase::FinalReads)),
+            "leader" => add(&|seq, time_ns| {
+                Event::Leader(LeaderEvent {
+                    seq,
+                    time_ns,
+                    node: NodeId(number),
+                    term: Term(number.into()),
+                })
+            }),
+            "kill" | "miss" => {
+                let effect = if verb == "kill" {
+                    NemesisAction::Effective
+                } else {
+                    NemesisAction::NoEffect
+                };
+                for action in [NemesisAction::Start, effect, NemesisAction::Stop] {
+                    let fault = Fault::Kill { select: Select::All };
+                    add(&|seq, time_ns| {
+                        Event::Nemesis(NemesisEvent {
+                            seq,
+                            time_ns,
+                            step,
+                            action,
+                            kind: fault.kind(),
+                            fault: fault.clone(),
+                            nodes: vec![NodeId(1)],
+                            detail: String::new(),
+                        })
+                    });
+                }
+            }
+            // Acknowledges the write that the step with this index has begun.
+            "finish" => add(&|seq, time_ns| Event::Ok(Completion::new(seq, time_ns, ProcessId(number.into())))),
+            _ => {
+                let (function, input, output) = match verb {
+                    "read" => ("read", Value::map([("key", "k".into())]), value),
+                    _ => (
+                        "write",
+                        Value::map([("key", "k".into()), ("value", value)]),
+                        Value::Null,
+                    ),
+                };
+                add(&|seq, time_ns| {
+                    Event::Invoke(Invocation {
+                        seq,
+                        time_ns,
+                        process,
+                        node: NodeId(1),
+                        function: function.to_owned(),
+                        input: input.clone(),
+                    })
+                });
+                match verb {
+                    "begin" => {}
+                    "timeout" => add(&|seq, time_ns| Event::Info(Completion::new(seq, time_ns, process))),
+                    _ => add(&|seq, time_ns| {
+                        Event::Ok(Completion {
+                            output: output.clone(),
+                            ..Completion::new(seq, time_ns, process)
+                        })
+                    }),
+                }
+            }
+        }
+    }
+    events
+}
+
+/// A run of a system that asks for a volatile disk, and is killed.
+#[derive(Default)]
+struct Run {
+    flag: Option<&'static str>,
+    lacks_privileges: bool,
+    seen: Observations,
+    measured: Measurements,
+}
+
+fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
+    let mut run = Run::default();
+    run.seen.started = true;
+    change(&mut run);
+
+    let flags = Vec::from_iter(
+        ["--nemesis=kill", "--min-ok=1", "--no-sensitivity"]
+            .into_iter()
+            .chain(run.flag),
+    );
+    let spec = resolved(&flags, |machine| {
+        let obstacle = run.lacks_privileges.then(|| "no namespaces".to_owned());
+        machine.defaults.prefers_volatile_disk = true;
+        machine.network_fallback.clone_from(&obstacle);
+        machine.volatile_disks = Some(Probe::new(|| obstacle));
+    });
+    let spec = &spec.expect("valid flags");
+    let finished = FinishedRun {
+        spec,
+        schedule: &Schedule::default(),
+        seen: &run.seen,
+        measured: &run.measured,
+        load: &MachineLoad::default(),
+    };
+    report::of_run(
+        finished,
+        CheckedHistory::of(spec, &history(steps)),
+        String::new(),
+        Vec::new(),
+        &ExitPolicy::default(),
+    )
+}
+
+fn plain(steps: &str) -> Report {
+    run(steps, |_| {})
+}
+
+/// Returns the property with this ID from each report.
+fn each<const N: usize>(id: &str, reports: [Report; N]) -> [Property; N] {
+    reports.map(|report| report.properties.into_iter().find(|one| one.id == id).expect(id))
+}
+
+/// Adds clients for three nodes to the phases after the heal.
+fn with_clients(run: &mut Run, served_after: Option<Duration>) {
+    let nodes = [1, 2, 3].map(NodeId);
+    let progress = |node| NodeProgress {
+        node,
+        write_after: served_after,
+        read_after: served_after,
+        counts: Counts::default(),
+        stall: Duration::ZERO,
+    };
+    let reads = |node| NodeReads {
+        node,
+        read: ["k".to_owned()].into(),
+        unread: [].into(),
+        counts: Counts::default(),
+    };
+    run.seen.progress = Some(nodes.map(progress).into());
+    run.seen.final_reads = Some(nodes.map(reads).into());
+}
+
+#[test]
+fn history_needs_reads_and_acknowledged_writes() {
+    let lost = "write 1, kill, heal, final, read 0";
+    BuiltIn::Consistency.assert_both_sides(each("linearizable", [HEALTHY, lost, "write 1"].map(plain)));
+    BuiltIn::Durability.assert_both_sides(each("durability", [HEALTHY, lost, "heal, final, read 0"].map(plain)));
+    BuiltIn::EnoughOperations.assert_both_sides(each("enough-operations", [HEALTHY, "timeout 1"].map(plain)));
+
+    let accepted = run("write 1", |run| run.flag = Some("--allow-untested=exercised"));
+    BuiltIn::Exercised.assert_both_sides(each("exercised", [plain("write 1"), accepted]));
+}
+
+#[test]
+fn crashes_need_requests() {
+    let crashed = run(HEALTHY, |run| run.seen.unexpected_exits.push("n1 exited".to_owned()));
+    BuiltIn::NoCrash.assert_both_sides(each("no-crash", [plain(HEALTHY), crashed, plain("")]));
+
+    let panic = FaultyCode {
+        title: "n1 panicked".to_owned(),
+        backtrace: None,
+    };
+    let cases = [(HEALTHY, vec![]), (HEALTHY, vec![panic]), ("", vec![])];
+    let reports = cases.map(|(steps, found)| run(steps, |run| run.seen.faulty_code = Some(found)));
+    BuiltIn::NoPanic.assert_both_sides(each("no-panic", reports));
+}
+
+#[test]
+fn only_the_nodes_that_served_are_named() {
+    let routed = || run(HEALTHY, |run| with_clients(run, Some(Duration::ZERO)));
+    let late = run(HEALTHY, |run| with_clients(run, None));
+    let recovery = each("progress-after-heal", [routed(), late, plain(HEALTHY)]);
+    let reads = each("final-reads", [routed(), plain(HEALTHY)]);
+
+    assert_eq!(recovery[0].detail, "n1 completed a write and a read within 0.00 s");
+    assert_eq!(reads[0].detail, "3 reads, all served by n1");
+    assert!(!recovery[0].title.contains("node") && !reads[0].title.contains("node"));
+    BuiltIn::Recovery.assert_both_sides(recovery);
+    BuiltIn::FinalReads.assert_both_sides(reads);
+}
+
+#[test]
+fn untested_followers_are_named_without_failing_the_run() {
+    let followers = || vec![NodeId(2), NodeId(3)];
+    let probes = [
+        FollowerProbe::Passed { followers: followers() },
+        FollowerProbe::Failed {
+            paused: vec![NodeId(1)],
+            running: followers(),
+        },
+        FollowerProbe::Skipped {
+            followers: followers(),
+            reason: "",
+        },
+    ];
+    let reports = probes.map(|probe| run(HEALTHY, |run| run.measured.followers = Some(probe)));
+    assert_eq!(reports.each_ref().map(|report| report.verdict.exit_code), [0, 1, 0]);
+    assert!(reports[2].verdict.headline.ends_with("the followers"));
+    BuiltIn::Followers.assert_both_sides(each("followers", reports));
+}
+
+#[test]
+fn power_failure_needs_a_write_a_file_and_a_later_read() {
+    for untested in [
+        plain("kill, write 1, read 1"),
+        plain("write 1, read 1, kill"),
+        plain("begin 1, kill, finish 0, read 1"),
+        run(HEALTHY, |run| run.measured.has_empty_disks = true),
+    ] {
+        assert_eq!(untested.verdict.exit_code, 3);
+        BuiltIn::PowerFailure.assert_both_sides(each("power-failure", [plain(HEALTHY), untested]));
+    }
+}
+
+#[test]
+fn isolation_needs_transactions_that_overlap_in_the_server() {
+    let concurrent = "begin 1, read 0, finish 0, kill, read 1";
+    BuiltIn::Concurrency.assert_both_sides(each("concurrency", [concurrent, HEALTHY].map(plain)));
+
+    let pooled = [5, 0].map(|count| run(concurrent, |run| run.measured.overlapping_transactions = Some(count)));
+    assert_eq!(pooled.map(|report| report.verdict.exit_code), [0, 3]);
+}
+
+#[test]
+fn faults_need_an_effect() {
+    BuiltIn::Faults.assert_both_sides(each("faults", [HEALTHY, "write 1"].map(plain)));
+    BuiltIn::FaultsEffective.assert_both_sides(each("faults-effective", [HEALTHY, "miss"].map(plain)));
+    BuiltIn::LeaderChange.assert_both_sides(each("leader-change", ["leader 1, leader 2", "leader 1"].map(plain)));
+    BuiltIn::Snapshots.assert_both_sides([1, 0].map(|received| {
+        Snapshots {
+            made: 1,
+            received,
+            purges: 1,
+        }
+        .property()
+    }));
+
+    let headline = plain(HEALTHY).verdict.headline;
+    assert!(
+        headline.contains("; 1 fault saw no successful operation (see --max-outage)"),
+        "{headline}"
+    );
+}
+
+#[test]
+fn missing_privileges_are_reported() {
+    let unprivileged = |flag| {
+        run(HEALTHY, |run| {
+            run.lacks_privileges = true;
+            run.flag = flag;
+        })
+    };
+    let reports = [None, Some("--allow-untested=volatile-disk")].map(unprivileged);
+    BuiltIn::VolatileDisk.assert_both_sides(each("volatile-disk", reports));
+    BuiltIn::PrivateNetwork.assert_both_sides(each("private-network", [unprivileged(None)]));
+}
+
+#[cfg(feature = "bundled")]
+#[test]
+fn invariant_that_was_never_evaluated_does_not_hold() {
+    use tribunal_history::Outcome::{Fail, Pass};
+
+    BuiltIn::ProtocolInvariant.assert_both_sides([(Pass, 3, 0), (Fail, 3, 1), (Pass, 0, 0)].map(
+        |(outcome, judged, broken)| {
+            super::observations::invariant(&tribunal_checker::raft::PropertyResult {
+                id: "one-leader",
+                title: "",
+                outcome,
+                judged,
+                broken,
+            })
+        },
+    ));
+}

@@ -1,0 +1,269 @@
+//! The properties of a crash test.
+
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::Property;
+use tribunal_reports::{grouped, plural};
+
+use super::recording::{CrashKind, OPERATIONS_MAX};
+use super::{KindCoverage, SearchResults};
+use crate::checks::exercised;
+use crate::config::spec::RunSpec;
+use crate::support::counted;
+use crate::verdict::untested::allow;
+use crate::verdict::{Assessment, BuiltIn, harness_status};
+
+/// Number of kinds of file that a property lists.
+const LISTED_MAX: usize = 12;
+
+/// Number of states that a pass needs. With fewer, only the simplest losses have had a turn.
+const STATES_MIN: u64 = 50;
+
+/// The kinds of crash beside those of the workload, each with its ID and its description.
+const SITUATIONS: [(CrashKind, &str, &str); 3] = [
+    (CrashKind::Recovery, "crashes-in-recovery", "during a recovery"),
+    (CrashKind::AfterKill, "crashes-after-kill", "after a plain kill"),
+    (
+        CrashKind::FailedSync,
+        "crashes-after-failed-sync",
+        "after a failed sync",
+    ),
+];
+
+pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<String>) -> Vec<Property> {
+    let mut properties = vec![recovery(results)];
+    if let Some(exit) = &results.unprovoked_exit {
+        properties.push(BuiltIn::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
+    }
+    properties.extend([crash_points(results, spec.time_limit), recordings(results)]);
+    properties.extend(exercised::property(&properties, &[], None));
+
+    // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
+    let mut kinds = results.coverage.iter();
+    if kinds.any(|(name, kind)| name != "start" && kind.points_tried > 0) && !results.tried.is_empty() {
+        allow(&spec.config.allow_untested, &mut properties);
+    }
+
+    properties.extend(by_file_operation(results));
+    for (kind, id, situation) in SITUATIONS {
+        let count = results.tried.get(&kind).copied().unwrap_or(0);
+        let tried = Assessment::counted(count, plural(count, "state"));
+        properties.push(BuiltIn::CrashSituation.named(id, &format!("Crashes {situation}"), tried));
+    }
+
+    let status = errors
+        .first()
+        .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
+    properties.push(harness_status("harness", "Test machine", status));
+    properties
+}
+
+fn recovery(results: &SearchResults) -> Property {
+    let tried = plural(results.tried.values().sum::<u64>(), "state");
+    let retried = match &results.retried {
+        (0, _) => String::new(),
+        (count, problem) => format!("; {count} needed more time or a new client ({problem})"),
+    };
+    BuiltIn::CrashRecovery.property(match (&results.findings[..], &results.undecided) {
+        ([], (0, _)) if results.tried.is_empty() => Assessment::untested("no state was tried"),
+        ([], (0, _)) => Assessment::unrefuted(
+            results.witnesses,
+            |count| format!("{tried} recovered, {count} of them with acknowledged writes to lose{retried}"),
+            "no crash came between an acknowledged write and a read; make sure that the workload has both",
+        ),
+        ([], (count, reason)) => Assessment::undecided(format!("{count} of {tried} were not decided: {reason}")),
+        (findings, _) => Assessment::violated(format!(
+            "{} of {tried} failed, with {}; the files of the first are in findings/1/data",
+            grouped(results.failed),
+            counted(findings.len(), "cause")
+        )),
+    })
+}
+
+fn recordings(results: &SearchResults) -> Property {
+    let cut = format!("cut short after {} file operations", grouped(OPERATIONS_MAX as u64));
+    let sentence = |count| match results.truncated_recordings {
+        0 => format!("{count} complete"),
+        truncated => format!("{count} complete, and {truncated} {cut}"),
+    };
+    let is_cut = results.truncated_recordings > 0;
+    let reason = match is_cut {
+        true => format!("every recording was {cut}; configure the store to write less"),
+        false => "nothing was recorded".to_owned(),
+    };
+    BuiltIn::Recordings.property(Assessment::unrefuted(results.whole_recordings, sentence, reason).required_if(is_cut))
+}
+
+/// Describes what more time would add to a test that is too short for a pass, with the share that it has done.
+pub(super) fn shortfall(results: &SearchResults) -> Option<(String, f64)> {
+    let states: u64 = results.tried.values().sum();
+    if states == 0 {
+        return Some(("before the first crash".to_owned(), 0.0));
+    }
+
+    let kinds = || results.coverage.iter();
+    let tried = kinds().filter(|(_, kind)| kind.points_tried > 0).count();
+    let untried = kinds()
+        .filter(|(_, kind)| kind.is_required && kind.points_tried == 0)
+        .collect_vec();
+    if let Some((example, _)) = untried.last() {
+        let all = tried + untried.len();
+        let when = format!("after {tried} of {all} kinds of file operation, before \"{example}\"");
+        return Some((when, tried as f64 / all as f64));
+    }
+
+    let share = (states as f64 / STATES_MIN as f64).min(1.0);
+    let is_missed = |kind| results.waiting.contains(&kind) && !results.tried.contains_key(&kind);
+    match SITUATIONS.into_iter().find(|(kind, ..)| is_missed(*kind)) {
+        Some((_, _, situation)) => Some((format!("before the first crash {situation}"), share)),
+        None => (states < STATES_MIN).then(|| (format!("after {states} of at least {STATES_MIN} states"), share)),
+    }
+}
+
+/// Returns the property that keeps a test which was too short from passing.
+fn crash_points(results: &SearchResults, time_limit: Duration) -> Property {
+    let assessment = match shortfall(results) {
+        _ if results.coverage.len() == 1 => Assessment::untested("the node did not write to {data}"),
+        Some((when, share)) => {
+            // Twice the time that the rest would take at this pace, rounded up to half minutes. The factor is capped,
+            // because recording takes much of a very short test.
+            let needed = (time_limit + results.overtime).as_secs_f64() * (2.0 / share).min(8.0);
+            let seconds = (needed / 30.0).ceil() * 30.0;
+            Assessment::untested(format!("time ran out {when}; run again with --time-limit {seconds}s"))
+        }
+        None => {
+            let kinds = results.coverage.values().filter(|kind| kind.points_tried > 0).count();
+            Assessment::counted(kinds, counted(kinds, "kind"))
+        }
+    };
+    let title = "The power failed after every kind of file operation";
+    BuiltIn::CrashPoints.named(BuiltIn::CrashPoints.id(), title, assessment.required())
+}
+
+fn by_file_operation(results: &SearchResults) -> Vec<Property> {
+    let kinds = results.coverage.iter();
+    let by_verb = kinds.filter_map(|(name, kind)| Some((name.split_once(' ')?, kind)));
+
+    let mut properties = Vec::new();
+    for (verb, kinds) in &by_verb.chunk_by(|((verb, _), _)| *verb) {
+        let kinds: Vec<_> = kinds.map(|((_, file), kind)| (file, kind)).collect();
+        let all = total(kinds.iter().map(|(_, kind)| *kind));
+        let listed = kinds.iter().take(LISTED_MAX);
+        let mut detail = listed
+            .map(|(file, kind)| format!("{file}: {}", counts(kind)))
+            .join("; ");
+        if kinds.len() > 1 {
+            detail = format!("{} · {detail}", counts(&all));
+        }
+
+        let tried = Assessment::counted(all.points_tried, detail);
+        properties.push(BuiltIn::CrashSituation.named(
+            &format!("crashes-after-{verb}"),
+            &format!("Crashes after {verb}"),
+            tried,
+        ));
+    }
+    properties
+}
+
+pub(super) fn total<'a>(kinds: impl Iterator<Item = &'a KindCoverage>) -> KindCoverage {
+    kinds.fold(KindCoverage::default(), |sum, kind| KindCoverage {
+        points: sum.points + kind.points,
+        points_tried: sum.points_tried + kind.points_tried,
+        states: sum.states + kind.states,
+        states_tried: sum.states_tried + kind.states_tried,
+        ..sum
+    })
+}
+
+fn counts(kind: &KindCoverage) -> String {
+    let (tried, points) = (grouped(kind.points_tried), grouped(kind.points));
+    format!(
+        "{tried} of {points} points, {} of {} states",
+        grouped(kind.states_tried),
+        possible(kind)
+    )
+}
+
+fn possible(kind: &KindCoverage) -> String {
+    match kind.states.max(kind.states_tried as f64) {
+        states if states < 1e7 => format!("about {}", grouped(states as u64)),
+        states if states < 1e60 => format!("about 10^{:.0}", states.log10()),
+        _ => "more than 10^60".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::crash::explain::CrashFinding;
+    use crate::config::resolve::tests::resolved;
+    use crate::verdict::outcome::{exit_code, outcome};
+
+    /// Returns the exit code and one property of a sufficient test, after a change to its results.
+    fn changed(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
+        let mut results = SearchResults {
+            tried: [(CrashKind::Workload, 90), (CrashKind::FailedSync, 5)].into(),
+            waiting: [CrashKind::FailedSync].into(),
+            witnesses: 80,
+            whole_recordings: 1,
+            ..SearchResults::default()
+        };
+        for name in ["start", "write log", "sync log"] {
+            let kind = results.coverage.entry(name.to_owned()).or_default();
+            kind.is_required = true;
+            kind.points_tried = 1;
+        }
+        change(&mut results);
+
+        let all = properties(&results, &resolved(flags, |_| {}).expect("valid flags"), Vec::new());
+        let code = exit_code(outcome(&all, false));
+        (code, all.into_iter().find(|property| property.id == id).expect(id))
+    }
+
+    /// Returns a property before and after a change that must turn exit code 0 into 3.
+    fn with_gap(id: &str, change: impl FnOnce(&mut SearchResults)) -> [Property; 2] {
+        let cases = [changed(id, &[], |_| {}), changed(id, &[], change)];
+        assert_eq!([cases[0].0, cases[1].0], [0, 3], "{cases:?}");
+        cases.map(|(_, property)| property)
+    }
+
+    #[test]
+    fn recovery_needs_a_crash_after_an_acknowledged_write() {
+        let id = BuiltIn::CrashRecovery.id();
+        let [held, untested] = with_gap(id, |results| results.witnesses = 0);
+        let (_, failed) = changed(id, &[], |results| results.findings.push(CrashFinding::example()));
+        BuiltIn::CrashRecovery.assert_both_sides([held, failed, untested]);
+    }
+
+    #[test]
+    fn limits_and_truncation_prevent_a_pass() {
+        BuiltIn::CrashPoints.assert_both_sides(with_gap("crash-points", |results| {
+            results.tried.insert(CrashKind::Workload, 11);
+        }));
+        BuiltIn::CrashSituation.assert_both_sides(with_gap("crashes-after-failed-sync", |results| {
+            results.tried.remove(&CrashKind::FailedSync);
+        }));
+        BuiltIn::Recordings.assert_both_sides(with_gap("recordings", |results| {
+            results.whole_recordings = 0;
+            results.truncated_recordings = 1;
+        }));
+    }
+
+    #[test]
+    fn allow_untested_accepts_missing_crash_points_but_not_an_empty_test() {
+        let code = |tried: &str, flags| {
+            let only = |results: &mut SearchResults| {
+                for (name, kind) in &mut results.coverage {
+                    kind.points_tried = u64::from(name == tried);
+                }
+            };
+            changed("crash-points", flags, only).0
+        };
+        assert_eq!(code("write log", &[]), 3);
+        assert_eq!(code("write log", &["--allow-untested=faults"]), 3);
+        assert_eq!(code("write log", &["--allow-untested=crash-points"]), 0);
+        assert_eq!(code("start", &["--allow-untested=crash-points"]), 3);
+    }
+}

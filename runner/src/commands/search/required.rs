@@ -1,0 +1,98 @@
+//! What a search has to test before it can pass.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tribunal_history::text::listed;
+use tribunal_history::{FaultKind, Property};
+
+use super::draw::TestFeature;
+use crate::config::RunConfig;
+use crate::config::spec::RunSpec;
+use crate::support::counted;
+use crate::verdict::untested::Gap;
+use crate::verdict::{Assessment, BuiltIn};
+
+/// The groups of faults that every search must inject, if the system and the flags allow them.
+const MAIN_GROUPS: [&str; 3] = ["kill", "partition", "pause"];
+
+/// The number of tests in which each feature took effect.
+pub(super) type Exercised = BTreeMap<TestFeature, usize>;
+
+/// The requirements of a search. They are stored with its results, so that a merge can apply them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Requirements {
+    /// The main groups and the user's requests, each with the faults of which one must take effect.
+    faults: BTreeMap<String, BTreeSet<String>>,
+    workloads: Vec<String>,
+    /// The gaps that the user accepts, or that only a drawn setting can cause.
+    pub allowed: Vec<Gap>,
+}
+
+impl Requirements {
+    /// `usual` is the run that the user's settings describe, and `kinds` are those that the search can draw.
+    pub(super) fn new(base: &RunConfig, usual: &RunSpec, kinds: &BTreeSet<FaultKind>) -> Self {
+        let mut faults: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for kind in kinds.iter().filter(|kind| MAIN_GROUPS.contains(&kind.group())) {
+            faults
+                .entry(kind.group().to_owned())
+                .or_default()
+                .insert(kind.name().to_owned());
+        }
+        for request in &usual.requested.faults {
+            let names = request.kinds.iter().map(|kind| kind.name().to_owned());
+            faults.insert(request.name.clone(), names.chain([request.name.clone()]).collect());
+        }
+
+        let workloads = base.workload.as_deref().unwrap_or(usual.clients.workload.name());
+        let mut allowed = base.allow_untested.clone();
+        allowed.extend((!usual.requested.has_volatile_disk).then_some(Gap::PowerFailure));
+        Self {
+            faults,
+            workloads: workloads.split(',').map(str::to_owned).collect(),
+            allowed,
+        }
+    }
+
+    /// Returns the groups and the requests that no test has met, with their faults.
+    pub(super) fn missing_faults(&self, exercised: &Exercised) -> BTreeMap<&String, &BTreeSet<String>> {
+        let took_effect = |name: &String| exercised.contains_key(&TestFeature::Fault(name.clone()));
+        self.faults
+            .iter()
+            .filter(|(_, names)| !names.iter().any(took_effect))
+            .collect()
+    }
+
+    pub(super) fn missing_workloads(&self, exercised: &Exercised) -> Vec<&String> {
+        let is_missing = |name: &&String| !exercised.contains_key(&TestFeature::Workload((*name).clone()));
+        self.workloads.iter().filter(is_missing).collect()
+    }
+
+    /// Returns the property for the faults. `unreached` are all that could have been drawn, and never took effect.
+    pub(super) fn of_faults(&self, exercised: &Exercised, unreached: &[String]) -> Option<Property> {
+        let missing = Vec::from_iter(self.missing_faults(exercised).into_keys());
+        let count = exercised
+            .keys()
+            .filter(|feature| matches!(feature, TestFeature::Fault(_)))
+            .count();
+        let has_faults = count + missing.len() + unreached.len() > 0;
+        has_faults.then(|| BuiltIn::Faults.property(assess(count, "fault", &missing, unreached)))
+    }
+
+    pub(super) fn of_workloads(&self, exercised: &Exercised, unreached: &[String]) -> Property {
+        let count = exercised
+            .keys()
+            .filter(|feature| matches!(feature, TestFeature::Workload(_)))
+            .count();
+        BuiltIn::Workloads.property(assess(count, "workload", &self.missing_workloads(exercised), unreached))
+    }
+}
+
+fn assess(count: usize, noun: &str, missing: &[&String], unreached: &[String]) -> Assessment {
+    let untested = |names| Assessment::untested(format!("no test exercised {names}; raise --budget"));
+    match (missing, unreached) {
+        ([], []) => Assessment::counted(count, counted(count, noun)),
+        ([], unreached) => untested(listed(unreached)),
+        (missing, _) => untested(listed(missing)).required(),
+    }
+}

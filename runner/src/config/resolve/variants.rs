@@ -1,0 +1,115 @@
+//! Resolves a run from another one, where no flag can express the difference: a replay, a smaller test, or the run on
+//! a server whose abilities are known only after its start. The original stays as it is.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribunal_checker::Consistency;
+use tribunal_clients::Setup;
+use tribunal_history::{FaultKind, Schedule, SimulatedPlan};
+use tribunal_workload::definition::Workload;
+
+use crate::config::Check;
+use crate::config::capabilities::SystemTraits;
+use crate::config::nemesis::trigger::Trigger;
+use crate::config::spec::{RunRecord, RunSpec};
+
+impl RunSpec {
+    /// Returns the run with the numbers and the schedule of a simulation's record.
+    pub(crate) fn replaying(&self, record: &SimulatedPlan) -> Self {
+        let mut spec = self.clone();
+        if !record.defects.is_empty() {
+            spec.record.flags.insert("defect".to_owned(), record.defects.join(","));
+        }
+        spec.seed = record.seed;
+        spec.cluster.nodes = record.nodes;
+        spec.clients.count = record.clients;
+        spec.clients.keys = record.keys.max(1);
+        spec.clients.value_bytes = record.value_bytes;
+        spec.clients.rate = record.rate_milli.max(1) as f64 / 1e3;
+        spec.time_limit = Duration::from_millis(record.time_limit_ms);
+        spec.config.op_timeout = Some(Duration::from_millis(record.op_timeout_ms.max(1)));
+        spec.cluster.heartbeat = Duration::from_millis(record.heartbeat_ms);
+        spec.cluster.election_timeout = Duration::from_millis(record.election_ms);
+        spec.checks.liveness_bound = Duration::from_millis(record.liveness_bound_ms);
+        spec.checks.ok_min = record.ok_min;
+        spec.clients.kept_operations.clone_from(&record.kept);
+        spec.nemesis.fixed_schedule = Some(record.schedule.clone());
+        spec
+    }
+
+    /// Returns the run with another workload, its check, and the system that runs it.
+    pub(crate) fn with_workload(
+        mut self,
+        workload: Arc<dyn Workload>,
+        check: Arc<dyn Check>,
+        system: SystemTraits,
+    ) -> Self {
+        self.clients.workload = workload;
+        self.checks.history = vec![check];
+        Self { system, ..self }
+    }
+
+    /// Returns the run with its directory in `runs_dir/name`.
+    pub(crate) fn writing_into(&self, runs_dir: &Path, name: &str) -> Self {
+        let mut spec = self.clone();
+        runs_dir.clone_into(&mut spec.config.runs_dir);
+        name.clone_into(&mut spec.config.name);
+        spec
+    }
+
+    /// Returns the run with these faults in place of drawn ones.
+    pub(crate) fn with_schedule(&self, schedule: Schedule, time_limit: Duration) -> Self {
+        let mut spec = Self {
+            time_limit,
+            ..self.clone()
+        };
+        if schedule.steps.is_empty() {
+            // `--from` draws the schedule again from the recorded settings.
+            spec.record.set_flag("nemesis", "none");
+        }
+        spec.nemesis.fixed_schedule = Some(schedule);
+        spec
+    }
+
+    /// Returns the run with other kinds of fault.
+    pub(crate) fn with_kinds(&self, kinds: BTreeSet<FaultKind>) -> Self {
+        let mut spec = self.clone();
+        spec.nemesis.kinds = kinds;
+        spec
+    }
+
+    /// Returns the run with other triggers, if it has any. The nodes keep their kind of disk.
+    pub(crate) fn with_triggers(&self, triggers: Vec<Trigger>) -> Self {
+        let mut spec = self.clone();
+        if !spec.nemesis.triggers.triggers.is_empty() {
+            match triggers.as_slice() {
+                [] => spec.record.set_flag("trigger", "none"),
+                triggers => spec.record.set_flag("trigger", &itertools::join(triggers, "\n")),
+            }
+            spec.nemesis.triggers.triggers = triggers;
+        }
+        spec
+    }
+
+    /// Returns the run with another record, without the flags in it that have no effect.
+    pub(crate) fn recorded_as(self, record: RunRecord) -> Self {
+        let mut spec = Self { record, ..self };
+        spec.omit_ignored_flags();
+        spec
+    }
+
+    /// Returns the run with the model and the functions that a built-in client has found on its server.
+    pub(crate) fn on_server(&self, setup: &Setup) -> Self {
+        let mut spec = self.clone();
+        let requested = spec.checks.options.consistency;
+        spec.checks.options.consistency = requested.or_else(|| Consistency::named(setup.consistency?));
+        for functions in spec.system.functions.values_mut() {
+            functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
+        }
+        spec.system.key_rotation = Some(Default::default());
+        spec
+    }
+}

@@ -1,0 +1,118 @@
+//! The list of built-in properties. `tests/tidy.rs` requires a test from both sides for each of them.
+
+use tribunal_history::{Property, PropertyClass};
+
+use super::Assessment;
+
+macro_rules! built_in {
+    ($($name:ident: $class:ident, $id:literal, $title:literal;)*) => {
+        /// A built-in property. One without an ID stands for a family, whose members have their own IDs and titles.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum BuiltIn {
+            $($name),*
+        }
+
+        impl BuiltIn {
+            const fn row(self) -> (PropertyClass, &'static str, &'static str) {
+                match self {
+                    $(Self::$name => (PropertyClass::$class, $id, $title)),*
+                }
+            }
+        }
+    };
+}
+
+built_in! {
+    // The promises of the store
+    Consistency: Safety, "", "";
+    Durability: Safety, "durability", "Acknowledged writes are present at the end";
+    MembersAgree: Safety, "members-agree", "All replicas have the same data";
+    QuorumDurability: Safety, "acknowledged-writes-proved", "Each acknowledged write was durable on a majority";
+    ProtocolInvariant: Safety, "", "";
+    NoCrash: Safety, "no-crash", "No node crashes unexpectedly";
+    NoPanic: Safety, "no-panic", "No task of the store panics";
+    Recovery: Liveness, "progress-after-heal", "Every node recovers after the faults end";
+    Followers: Liveness, "followers", "The followers can take over";
+    MaxOutage: Liveness, "max-outage", "The cluster serves while a minority is faulty";
+    SuccessRate: Liveness, "availability", "Operations succeed";
+
+    // The coverage of a run
+    Exercised: Coverage, "exercised", "The workload was exercised";
+    EnoughOperations: Coverage, "enough-operations", "Enough operations";
+    EveryFunction: Coverage, "operations", "Each kind of operation succeeded";
+    Concurrency: Coverage, "concurrency", "Operations overlapped";
+    FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
+    LostWrites: Coverage, "lost-writes", "Lost values could be detected";
+    Faults: Coverage, "faults", "Every fault was tested";
+    FaultsEffective: Coverage, "faults-effective", "Injected faults that took effect";
+    Partitions: Coverage, "partitions", "Partitions dropped messages";
+    PowerFailure: Coverage, "power-failure", "Power failures";
+    LeaderChange: Coverage, "leader-change", "Leadership changed";
+    MinorityFault: Coverage, "minority-fault", "A minority was faulty for long enough";
+    Triggers: Coverage, "triggers", "Triggers fired";
+    CrashPoints: Coverage, "crash-points", "Crash points tried";
+    Snapshots: Coverage, "snapshots", "Snapshots brought members up to date";
+    VolatileDisk: Coverage, "volatile-disk", "The volatile disk was available";
+    PrivateNetwork: Coverage, "private-network", "The private network was available";
+
+    // Crash tests
+    CrashRecovery: Safety, "crash-recovery", "The node recovers from every crash state";
+    CrashSituation: Coverage, "", "";
+    Recordings: Coverage, "recordings", "Recordings were complete";
+
+    // Campaigns and searches
+    Cases: Coverage, "cases", "Every case was run";
+    EnoughTests: Coverage, "search", "Enough tests";
+    Workloads: Coverage, "workloads", "Every workload was tested";
+
+    // `tribunal quorum` and `tribunal explore`
+    QuorumSize: Safety, "", "";
+    MajorityRecall: Safety, "", "";
+    ModelInvariant: Safety, "", "";
+    StoreFollowsModel: Safety, "store-follows-model", "The store matches the model";
+    EvidenceExplained: Safety, "evidence-explained", "The model explains every event that the nodes recorded";
+    ModelCoverage: Coverage, "", "";
+}
+
+impl BuiltIn {
+    /// Returns the ID in `report.json`.
+    pub const fn id(self) -> &'static str {
+        self.row().1
+    }
+
+    /// Returns true if `property` is this one, and not a user's check with the same name.
+    pub fn is(self, property: &Property) -> bool {
+        property.id == self.id() && property.class == self.row().0
+    }
+
+    /// Returns the row of the report.
+    pub fn property(self, assessment: Assessment) -> Property {
+        self.named(self.id(), self.row().2, assessment)
+    }
+
+    /// Returns the row of the report, under another name.
+    pub fn named(self, id: &str, title: &str, assessment: Assessment) -> Property {
+        assessment.into_row(id, title, self.row().0)
+    }
+
+    /// Asserts the outcomes that the check of this property gave in three situations. A coverage property cannot be
+    /// violated, so it has only two: with a witness, and without one.
+    #[cfg(test)]
+    #[track_caller]
+    pub fn assert_both_sides<const N: usize>(self, cases: [Property; N]) {
+        use tribunal_history::Outcome::{Fail, Pass, Vacuous};
+
+        let is_right = match (self.row().0, &cases.each_ref().map(|case| case.verdict)[..]) {
+            // These appear only if something is missing, as a request or as a default.
+            (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
+            (_, [Vacuous]) => self == Self::PrivateNetwork,
+            (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
+            (_, outcomes) => outcomes == [Pass, Fail, Vacuous],
+        };
+        assert!(is_right, "{cases:#?}");
+        assert!(
+            self.id().is_empty() || cases.iter().all(|case| self.is(case)),
+            "{cases:#?}"
+        );
+    }
+}
