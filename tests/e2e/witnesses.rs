@@ -76,9 +76,29 @@ fn files_outside_the_data_directory_leave_power_failures_untested() {
     let flags = "--nodes 1 --disk volatile --nemesis late --time-limit 6s --liveness-bound 60s";
     let untested = property(dir.path(), 3, flags, "power-failure");
     assert!(
-        untested.detail.contains("no node created a file in {data}"),
+        untested.detail.contains("no killed node created a file in {data}"),
         "{untested:?}"
     );
+}
+
+#[test]
+fn open_file_outside_the_data_directory_is_named() {
+    if let Err(reason) = try_own_disks(Path::new(program())) {
+        return skip(reason);
+    }
+    let Some(dir) = copy_store("sequence.late.steps = [{ fault = 'kill', at = '2s', for = '300ms' }]") else {
+        return;
+    };
+    edit(
+        dir.path(),
+        "server.py",
+        "if __name__",
+        "wal = open('1.wal', 'ab', 0)\nwal.write(b'x')\nif __name__",
+    );
+
+    let flags = "--nodes 1 --disk volatile --nemesis late --time-limit 6s --liveness-bound 60s";
+    let untested = property(dir.path(), 3, flags, "power-failure");
+    assert!(untested.detail.contains("1.wal, which survives"), "{untested:?}");
 }
 
 #[test]
@@ -89,7 +109,7 @@ fn fail_fast_still_makes_the_final_reads() {
 }
 
 #[test]
-fn search_needs_the_trigger_that_the_user_has_named() {
+fn search_needs_the_triggers_and_options_that_the_user_has_named() {
     let Some(dir) = copy_store("nemesis.triggers = ['kill on log NEVER']") else {
         return;
     };
@@ -99,6 +119,10 @@ fn search_needs_the_trigger_that_the_user_has_named() {
 
     let merged = tribunal(dir.path(), 0, "merge found --allow-untested triggers");
     assert!(merged.contains("some triggers"), "{merged}");
+
+    edit(dir.path(), "store.toml", "{option.snapshot_every}", "50");
+    let out = tribunal(dir.path(), 3, &format!("{search} --trigger none"));
+    assert!(out.contains("search.vary names snapshot_every"), "{out}");
 }
 
 #[test]
@@ -115,7 +139,7 @@ fn accepted_failure_does_not_end_a_test() {
         "    match request:",
         "    if request['type'] == 'write':\n        open('started', 'a').close()\n    match request:",
     );
-    let script = "import os, sys, threading, time\ndef misbehave():\n    while not os.path.exists('started'):\n        \
+    let script = "import os, sys, threading, time\ndef misbehave():\n    while not os.path.exists(sys.path[0] + '/started'):\n        \
                   time.sleep(0.1)\n    if 'n3' in sys.argv:\n        os._exit(1)\n    time.sleep(5)\n    \
                   print('after the crash')\nthreading.Thread(target=misbehave, daemon=True).start()\n";
     edit(dir.path(), "server.py", "if __name__", &format!("{script}if __name__"));
@@ -146,4 +170,5 @@ fn old_results_do_not_pass_a_store_that_no_longer_starts() {
     tribunal(dir, 4, shard);
     tribunal(dir, 4, merge);
     tribunal(dir, 0, "merge shard/previous/1");
+    assert!(tribunal(dir, 4, "merge shard/previous/1 shard").contains("different versions"));
 }

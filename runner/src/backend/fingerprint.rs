@@ -43,11 +43,23 @@ pub(crate) fn fingerprint<'a>(backends: impl IntoIterator<Item = &'a Backend>) -
         }
     }
 
+    let (sources, others): (Vec<_>, Vec<_>) = files
+        .into_iter()
+        .partition(|path| has_extension(path, SOURCE_EXTENSIONS) || has_extension(path, "toml"));
+    format!("{}-{}", digest(&sources, parts), digest(&others, BTreeSet::new()))
+}
+
+/// Returns the part of a fingerprint that is also the same on machines that have built or installed their own programs.
+pub(crate) fn of_sources(fingerprint: &str) -> &str {
+    fingerprint.split_once('-').map_or(fingerprint, |(sources, _)| sources)
+}
+
+fn digest(files: &[PathBuf], mut parts: BTreeSet<String>) -> String {
     // A program can be executable without being readable.
     parts.extend(files.iter().map(|path| sha256_file(path).unwrap_or_default()));
     let mut hasher = Xxh3::new();
     parts.iter().for_each(|part| hasher.update(part.as_bytes()));
-    format!("{:032x}", hasher.digest128())
+    format!("{:016x}", hasher.digest())
 }
 
 fn has_extension(path: &Path, list: &str) -> bool {

@@ -26,6 +26,7 @@ pub struct Results {
     pub(crate) done: BTreeSet<Planned>,
     /// Missing and damaged parts of merged shards.
     pub(crate) problems: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The earlier batch whose failures do not count.
     baseline: Option<CampaignSummary>,
     allowed: Vec<Gap>,
@@ -48,6 +49,7 @@ impl Results {
             plan,
             done,
             problems: Vec::new(),
+            warnings: Vec::new(),
             baseline: None,
             allowed: Vec::new(),
         })
@@ -154,9 +156,9 @@ impl Results {
         Ok((summary, notes))
     }
 
-    /// Returns warnings that do not affect the verdict: the `[[accepted]]` entries that match no failure of `summary`.
+    /// Returns warnings that do not affect the verdict, such as for an `[[accepted]]` entry that matches nothing.
     pub fn warnings(&self, summary: &CampaignSummary) -> Vec<String> {
-        unused_acceptances(&self.plan, summary)
+        [self.warnings.clone(), unused_acceptances(&self.plan, summary)].concat()
     }
 }
 

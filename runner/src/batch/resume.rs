@@ -107,6 +107,11 @@ pub(crate) fn has_finished(dir: &Path) -> Result<bool, FolderError> {
     Ok(dir.join(SUMMARY_FILE).exists() && BatchState::read(dir, 0)?.finished_with.is_some())
 }
 
+/// Returns the fingerprint of the systems that the batch in `dir` has tested, if it is known.
+pub(crate) fn tested_system(dir: &Path) -> Option<String> {
+    BatchState::read(dir, 0).ok()?.system
+}
+
 impl Results {
     /// Opens a directory for a batch whose systems have this fingerprint.
     ///

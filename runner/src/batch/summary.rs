@@ -315,9 +315,25 @@ impl<'p> Tally<'p> {
 
         let mut headline = parts.join(", ");
         if outcome == RunOutcome::Pass {
-            headline += &describe_untested(coverage, self.search.as_ref().map_or("", |(_, faults)| faults));
+            headline += &self.describe_gaps(coverage);
         }
         headline
+    }
+
+    fn describe_gaps(&self, coverage: &[Property]) -> String {
+        if let Some((_, faults)) = &self.search {
+            return describe_untested(coverage, faults);
+        }
+
+        // One case may test what another case of the same system leaves out.
+        let mut by_system: BTreeMap<&str, Vec<Property>> = BTreeMap::new();
+        for case in &self.cases {
+            add_up(by_system.entry(system_of(&case.flags)).or_default(), &case.properties);
+        }
+        let of_cases = coverage
+            .iter()
+            .filter(|one| BuiltIn::Cases.is(one) || BuiltIn::Faults.is(one));
+        describe_untested(by_system.values().flatten().chain(of_cases), "")
     }
 
     /// Returns the failures of this campaign and of the baseline: new, known, accepted, and gone ones, in this order.

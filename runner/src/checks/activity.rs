@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::{Event, FaultKind, NemesisAction, NodeId, Phase, ProcessId, Seq};
+use tribunal_history::{Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Seq};
 
 use super::availability::{WriteTimeline, has_written, is_write};
+
+/// Time by which the record of a kill or a restart may differ from its effect.
+const MARGIN_NS: u64 = 250_000_000;
 
 /// What the clients of a run have achieved.
 #[derive(Debug, Default)]
@@ -18,6 +21,10 @@ pub(crate) struct Activity {
     pub overlapping: u64,
     /// The nodes that served an operation in each phase.
     served: BTreeMap<Phase, BTreeSet<NodeId>>,
+    /// The nodes whose clients were served while the node was down, and so talk to another one.
+    pub bypassed: BTreeSet<NodeId>,
+    /// For each node that is down: since when, and the time of the first operation that it seems to have served.
+    down: BTreeMap<NodeId, (u64, Option<u64>)>,
     writes: u64,
     /// The number of acknowledged writes at the start of each kill, by its step.
     writes_at_kill: BTreeMap<u32, u64>,
@@ -29,6 +36,7 @@ pub(crate) struct Activity {
 #[derive(Debug)]
 struct OpenOperation {
     invoked: Seq,
+    invoked_ns: u64,
     node: NodeId,
     is_write: bool,
     writes_before_kill: u64,
@@ -54,6 +62,7 @@ impl Activity {
             Event::Invoke(invocation) => {
                 let operation = OpenOperation {
                     invoked: invocation.seq,
+                    invoked_ns: invocation.time_ns,
                     node: invocation.node,
                     is_write: is_write(&invocation.function, &invocation.input),
                     writes_before_kill: self.writes_before_kill,
@@ -67,6 +76,12 @@ impl Activity {
                 };
                 self.served.entry(phase).or_default().insert(operation.node);
                 self.writes += u64::from(operation.is_write && has_written(end));
+
+                if let Some((since_ns, served_ns)) = self.down.get_mut(&operation.node)
+                    && operation.invoked_ns > *since_ns + MARGIN_NS
+                {
+                    served_ns.get_or_insert(end.time_ns);
+                }
 
                 let overlaps = self.last_success.replace(end.seq) > Some(operation.invoked);
                 self.overlapping += u64::from(overlaps && phase == Phase::Safety);
@@ -84,7 +99,17 @@ impl Activity {
                 }
                 NemesisAction::NoEffect | NemesisAction::Stop | NemesisAction::Error => {}
             },
-            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+            Event::Node(event) if matches!(event.state, NodeState::Killed | NodeState::Paused) => {
+                self.down.entry(event.node).or_insert((event.time_ns, None));
+            }
+            Event::Node(event) => {
+                if let Some((_, Some(served_ns))) = self.down.remove(&event.node)
+                    && served_ns + MARGIN_NS < event.time_ns
+                {
+                    self.bypassed.insert(event.node);
+                }
+            }
+            Event::Nemesis(_) | Event::Leader(_) => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -12,6 +13,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, Property, Schedule, Select, Step};
 
 use super::activity::Activity;
+use super::observations::Measurements;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalRequest, RunSpec};
 use crate::support::counted;
@@ -52,8 +54,7 @@ pub(crate) struct CoverageAccount<'a> {
     pub not_tried: &'a [FaultKind],
     pub leaders: &'a [LeaderSpan],
     pub activity: &'a Activity,
-    /// True if no node has created a file in its data directory.
-    pub has_empty_disks: bool,
+    pub measured: &'a Measurements,
 }
 
 impl CoverageAccount<'_> {
@@ -244,6 +245,14 @@ impl CoverageAccount<'_> {
         let kills = self.faults.iter().filter(is_kill).collect_vec();
         let (disk, kinds) = (self.spec.disk(), &self.spec.nemesis.kinds);
         let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
+        let mut killed = kills.iter().flat_map(|kill| &kill.nodes);
+        let has_empty_disks = killed.all(|node| self.measured.nodes_without_files.contains(node));
+        let outside = self
+            .measured
+            .files_outside_data
+            .iter()
+            .min_by_key(|path| may_be_a_log(path));
+
         let why = match disk {
             DiskModel::Simulated | DiskModel::Unused => return None,
             // No flag or file can make Tribunal kill a server that it only knows by its URL.
@@ -254,7 +263,11 @@ impl CoverageAccount<'_> {
             DiskModel::Unknown => "unless your kill command also drops unsynced writes",
             DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
             _ if kills.is_empty() => "no node was killed; raise --time-limit",
-            _ if self.has_empty_disks => "no node created a file in {data}; make the store keep its files there",
+            _ if has_empty_disks => "no killed node created a file in {data}; make the store keep its files there",
+            _ if let Some(path) = outside => &format!(
+                "a node writes to {}, which survives a power failure; move it into {{data}}",
+                path.display()
+            ),
             _ if self.activity.writes_before_kill == 0 => {
                 "no write was acknowledged before the last kill; kill later, or raise --time-limit"
             }
@@ -268,18 +281,29 @@ impl CoverageAccount<'_> {
         let is_needed = !kills.is_empty() || is_planned && !has_disk_fault;
         let is_requested = self.spec.requested.has_volatile_disk && is_needed && disk.loses_unsynced_writes();
 
-        let could_lose_writes = disk.loses_unsynced_writes() && !self.has_empty_disks;
+        let could_lose_writes = disk.loses_unsynced_writes() && !has_empty_disks;
+        let writes = if could_lose_writes {
+            self.activity.writes_read_after_kill
+        } else {
+            0
+        };
+
+        // A log of messages is harmless, but only the user can tell it from a log of writes.
+        let is_only_doubted = writes > 0 && outside.is_some_and(|path| may_be_a_log(path));
         let tested = Assessment::unrefuted(
-            if could_lose_writes {
-                self.activity.writes_read_after_kill
-            } else {
-                0
-            },
+            if outside.is_none() { writes } else { 0 },
             |writes| format!("a kill and a read followed {}", writes.of("acknowledged write")),
             format!("durability was not tested: {why}"),
         );
-        Some(BuiltIn::PowerFailure.property(tested.required_if(is_requested)))
+        Some(BuiltIn::PowerFailure.property(tested.required_if(is_requested && !is_only_doubted)))
     }
+}
+
+fn may_be_a_log(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    ["log", ".out", ".err", ".txt", "trace"]
+        .iter()
+        .any(|part| name.contains(part))
 }
 
 /// Returns the properties for the disk and the network that a run does without. They are known before it starts.

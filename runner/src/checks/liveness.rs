@@ -55,6 +55,10 @@ pub(crate) fn followers(
     load: &MachineLoad,
 ) -> Property {
     let assessment = match probe {
+        FollowerProbe::Bypassed { nodes } => Assessment::untested(format!(
+            "the clients of {} were served while their node was down; connect them only to {{client}}",
+            listed(nodes)
+        )),
         FollowerProbe::Skipped { followers, reason } => {
             Assessment::untested(format!("{} served no request; {reason}", listed(followers)))
         }

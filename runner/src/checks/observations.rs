@@ -1,6 +1,7 @@
 //! What the runner observes beside the history, and the properties that follow from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -82,8 +83,10 @@ pub(crate) struct Measurements {
     pub properties: Vec<Property>,
     /// Present if clients are routed to the leader, and some nodes served none of them after the heal.
     pub followers: Option<FollowerProbe>,
-    /// True if no node has created a file in its data directory.
-    pub has_empty_disks: bool,
+    /// The nodes that have created no file in their data directories.
+    pub nodes_without_files: Vec<NodeId>,
+    /// The files that nodes had open for writing, and that no power failure affects.
+    pub files_outside_data: BTreeSet<PathBuf>,
     /// The number of transactions that began while the server had another one open, if the client can tell.
     pub overlapping_transactions: Option<u64>,
 }
@@ -91,6 +94,10 @@ pub(crate) struct Measurements {
 /// The result of making a majority depend on each follower.
 #[derive(Debug)]
 pub(crate) enum FollowerProbe {
+    /// Their clients found another node by themselves.
+    Bypassed {
+        nodes: Vec<NodeId>,
+    },
     Skipped {
         followers: Vec<NodeId>,
         reason: &'static str,
@@ -256,7 +263,6 @@ pub fn troubles(troubles: &BTreeMap<String, u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
 
     use tribunal_workload::Counts;
 

@@ -14,7 +14,7 @@ use super::evidence::Snapshots;
 use super::exercised;
 use super::liveness::{self, STALL_MAX};
 use super::load::MachineLoad;
-use super::observations::{self, Measurements, Observations};
+use super::observations::{self, FollowerProbe, Measurements, Observations};
 use crate::config::spec::RunSpec;
 use crate::config::{CheckResult, History, check, planted};
 use crate::support::grouped;
@@ -91,7 +91,7 @@ impl FinishedRun<'_> {
             not_tried: &coverage.not_tried,
             leaders,
             activity: &checked.activity,
-            has_empty_disks: self.measured.has_empty_disks,
+            measured: self.measured,
         };
 
         let properties = &mut results.properties;
@@ -197,7 +197,11 @@ impl FinishedRun<'_> {
             return;
         }
 
-        let probe = self.measured.followers.as_ref();
+        let bypassed = &checked.activity.bypassed;
+        let bypassed = (spec.system.has_configured_client && !bypassed.is_empty()).then(|| FollowerProbe::Bypassed {
+            nodes: bypassed.iter().copied().collect(),
+        });
+        let probe = self.measured.followers.as_ref().or(bypassed.as_ref());
         properties.extend(probe.map(|probe| liveness::followers(spec.failover_bound(), probe, seen, events, load)));
         if let Some(limit) = spec.config.max_outage {
             let check = AvailabilityCheck {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tribunal_history::{
-    Completion, Event, Fault, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeId, Phase, PhaseEvent,
-    ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
+    Completion, Event, Fault, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent, NodeId,
+    NodeState, Phase, PhaseEvent, ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
 };
 use tribunal_workload::{Counts, NodeProgress, NodeReads};
 
@@ -50,6 +50,20 @@ pub(crate) fn history(steps: &str) -> Vec<Event> {
                     time_ns,
                     node: NodeId(number),
                     term: Term(number.into()),
+                })
+            }),
+            "down" | "up" => add(&|seq, time_ns| {
+                Event::Node(NodeEvent {
+                    seq,
+                    time_ns,
+                    node: NodeId(1),
+                    incarnation: Incarnation(0),
+                    state: if verb == "down" {
+                        NodeState::Killed
+                    } else {
+                        NodeState::Started
+                    },
+                    detail: String::new(),
                 })
             }),
             "kill" | "miss" => {
@@ -247,11 +261,33 @@ fn power_failure_needs_a_write_a_file_and_a_later_read() {
         plain("kill, write 1, read 1"),
         plain("write 1, read 1, kill"),
         plain("begin 1, kill, finish 0, read 1"),
-        run(HEALTHY, |run| run.measured.has_empty_disks = true),
+        run(HEALTHY, |run| run.measured.nodes_without_files = vec![NodeId(1)]),
+        run(HEALTHY, |run| {
+            run.measured.files_outside_data = ["a.log".into(), "wal/1".into()].into()
+        }),
     ] {
         assert_eq!(untested.verdict.exit_code, 3);
         BuiltIn::PowerFailure.assert_both_sides(each("power-failure", [plain(HEALTHY), untested]));
     }
+}
+
+#[test]
+fn log_outside_the_data_directory_is_named_without_failing_the_run() {
+    let verdict = run(HEALTHY, |run| {
+        run.measured.files_outside_data = ["server.log".into()].into()
+    })
+    .verdict;
+    assert!(
+        verdict.exit_code == 0 && verdict.headline.contains("not tested: power failures"),
+        "{verdict:?}"
+    );
+}
+
+#[test]
+fn node_that_seems_to_serve_while_it_is_down_is_bypassed() {
+    let bypassed = |steps| super::activity::Activity::of(&history(steps)).bypassed.len();
+    assert_eq!(bypassed("down, read 0, up"), 1);
+    assert_eq!(bypassed("begin 1, down, finish 0, timeout 2, begin 3, up, finish 4"), 0);
 }
 
 #[test]

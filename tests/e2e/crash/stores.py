@@ -299,7 +299,9 @@ def main() -> None:
     for line in sys.stdin:
         request = json.loads(line)
         body = {"type": request["body"]["type"] + "_ok", "in_reply_to": request["body"]["msg_id"]}
-        if body["type"] == "add_ok":
+        if body["type"] == "init_ok":
+            assert request["body"]["workload"] == "set"
+        elif body["type"] == "add_ok":
             store.add(request["body"]["element"])
             store.elements.append(request["body"]["element"])
         elif body["type"] == "read_ok":

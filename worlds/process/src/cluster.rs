@@ -263,7 +263,12 @@ impl Cluster {
             config,
         });
         let network = ClusterNetwork::new(Arc::clone(&layout), deployment.wiring.links);
-        let launcher = Arc::new(Launcher::new(layout, deployment.hosts, options.etcd_flags));
+        let launcher = Arc::new(Launcher::new(
+            layout,
+            deployment.hosts,
+            options.etcd_flags,
+            options.workload,
+        ));
         let clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),

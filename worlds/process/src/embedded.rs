@@ -18,6 +18,9 @@ use tribunal_maelstrom::{Body, Message};
 /// The first argument of both programs.
 pub const VERB: &str = "__embedded";
 
+/// The variable from which `serve` takes the workload. The engine starts before any client could name it.
+pub(crate) const WORKLOAD_VARIABLE: &str = "TRIBUNAL_WORKLOAD";
+
 /// Maximum length of a message, in bytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
@@ -55,7 +58,12 @@ fn serve(address: &str, program: &mut Command) -> io::Result<u8> {
         .map_err(|error| io::Error::other(format!("cannot execute {:?}: {error}", program.get_program())))?;
     let mut input = child.stdin.take().expect("it is piped");
     let mut output = BufReader::new(child.stdout.take().expect("it is piped"));
-    let init = Message::new("c0", "n1", Body::init("n1", ["n1".to_owned()]).with("msg_id", 0));
+    let mut body = Body::init("n1", ["n1".to_owned()]).with("msg_id", 0);
+    if let Ok(workload) = std::env::var(WORKLOAD_VARIABLE) {
+        body = body.with("workload", workload);
+    }
+    let init = Message::new("c0", "n1", body);
+
     // Without a response, the program has exited, and its own last message says why.
     if let Ok(line) = exchange(&mut input, &mut output, init.to_line().as_bytes()) {
         let response: Value = serde_json::from_slice(&line).unwrap_or_default();

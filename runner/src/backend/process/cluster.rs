@@ -51,6 +51,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let built_in = run.built_in.map(|active| Arc::clone(&active.client));
     let options = StartOptions::default()
         .client(built_in)
+        .workload(spec.clients.workload.name())
         .etcd_flags(spec.config.etcd_flag.clone());
     let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);
     let start = with_notices(start, |line| run.progress.notice(line));
@@ -74,7 +75,12 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     let measured = Measurements {
         followers: watched(run, Some(&cluster), phases).await,
-        has_empty_disks: cluster.has_empty_disks(),
+        nodes_without_files: cluster.nodes_without_files(),
+        files_outside_data: if spec.cluster.has_volatile_disks {
+            cluster.files_outside_data()
+        } else {
+            [].into()
+        },
         ..Measurements::default()
     };
     if !run.is_cut_short() {

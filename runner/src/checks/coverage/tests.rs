@@ -54,7 +54,7 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         not_tried: &spec.nemesis.kinds.iter().copied().filter(has_no_turn).collect_vec(),
         leaders: &[],
         activity: &activity,
-        has_empty_disks: false,
+        measured: &Measurements::default(),
     };
     let mut properties = account.properties();
     properties.push(BuiltIn::NoCrash.property(Assessment::counted(1, String::new())));

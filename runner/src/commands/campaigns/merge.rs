@@ -7,10 +7,11 @@ use anyhow::bail;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
 use tribunal_reports::campaign::Notes;
 
+use crate::backend::fingerprint::of_sources;
 use crate::batch::folder;
 use crate::batch::folder::{FolderError, difference, load_plan};
 use crate::batch::results::Results;
-use crate::batch::resume::has_finished;
+use crate::batch::resume::{has_finished, tested_system};
 use crate::batch::summary::Comparison;
 use crate::commands::search::journal;
 use crate::commands::search::summary::SearchSummary;
@@ -22,6 +23,7 @@ impl Results {
     /// Returns an error if a result cannot be written.
     pub fn merge(&mut self, mut shards: Shards) -> Result<(), FolderError> {
         self.problems.append(&mut shards.problems);
+        self.warnings.append(&mut shards.warnings);
         for (from, plan) in &shards.parts {
             let mut written = Ok(());
             let mut uncopied = Vec::new();
@@ -79,6 +81,7 @@ pub struct Shards {
     /// At least one directory, with its plan.
     parts: Vec<(PathBuf, CampaignPlan)>,
     problems: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Shards {
@@ -120,7 +123,28 @@ impl Shards {
                 .filter(|number| !there.contains(number))
                 .map(|number| format!("shard {number}/{of} is missing")),
         );
-        Ok(Self { parts, problems })
+
+        let mut warnings = Vec::new();
+        let mut systems = parts
+            .iter()
+            .filter_map(|(path, _)| Some((path.display(), tested_system(path)?)));
+        if let Some((first, expected)) = systems.next() {
+            for (other, system) in systems.filter(|(_, system)| *system != expected) {
+                match of_sources(&system) == of_sources(&expected) {
+                    true => warnings.push(format!(
+                        "{first} and {other} have tested different programs or settings"
+                    )),
+                    false => problems.push(format!(
+                        "{first} and {other} have tested different versions of the system; run the older one again"
+                    )),
+                }
+            }
+        }
+        Ok(Self {
+            parts,
+            problems,
+            warnings,
+        })
     }
 
     /// Returns the plan of the whole campaign.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::Property;
+use tribunal_history::text::listed;
 use tribunal_reports::{grouped, plural};
 
 use super::recording::{CrashKind, OPERATIONS_MAX};
@@ -45,6 +46,7 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
         allow(&spec.config.allow_untested, &mut properties);
     }
 
+    properties.extend(other_workloads(spec));
     properties.extend(by_file_operation(results));
     for (kind, id, situation) in SITUATIONS {
         let count = results.tried.get(&kind).copied().unwrap_or(0);
@@ -57,6 +59,19 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
         .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
     properties.push(harness_status("harness", "Test machine", status));
     properties
+}
+
+/// Names the workloads of the system that this test leaves out. Only some of them check that a transaction is atomic.
+fn other_workloads(spec: &RunSpec) -> Option<Property> {
+    let tested = spec.clients.workload.name();
+    let others = spec
+        .system
+        .functions
+        .keys()
+        .filter(|name| *name != tested)
+        .collect_vec();
+    let reason = format!("only {tested} was run; to test {}, use --workload", listed(&others));
+    (!others.is_empty()).then(|| BuiltIn::Workloads.property(Assessment::untested(reason)))
 }
 
 fn recovery(results: &SearchResults) -> Property {

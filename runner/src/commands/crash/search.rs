@@ -60,6 +60,7 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
     let client = ClientChoice::of(spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
     let options = StartOptions::default()
         .client(client)
+        .workload(spec.clients.workload.name())
         .etcd_flags(spec.config.etcd_flag.clone());
     let node = SingleNode::open_with(config, spec.cluster.network, options)?;
     let Some(files) = crate::backend::run::unless_stopped(&shared.stop, prepare(shared, &node, number)).await else {

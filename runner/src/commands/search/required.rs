@@ -25,6 +25,8 @@ pub(crate) struct Requirements {
     /// The main groups and the user's requests, each with the faults of which one must take effect.
     faults: BTreeMap<String, BTreeSet<String>>,
     workloads: Vec<String>,
+    /// The options that the search is asked to vary, but that reach no command.
+    unused_options: Vec<String>,
     /// The gaps that the user accepts, or that only a drawn setting can cause.
     pub allowed: Vec<Gap>,
 }
@@ -47,8 +49,11 @@ impl Requirements {
         let workloads = base.workload.as_deref().unwrap_or(usual.clients.workload.name());
         let mut allowed = base.allow_untested.clone();
         allowed.extend((!usual.requested.has_volatile_disk).then_some(Gap::PowerFailure));
+        let file = &usual.checks.extensions;
+        let unused_options = file.search.options.keys().filter(|name| !file.keys.uses_option(name));
         Self {
             faults,
+            unused_options: unused_options.cloned().collect(),
             workloads: workloads.split(',').map(str::to_owned).collect(),
             allowed,
         }
@@ -77,6 +82,12 @@ impl Requirements {
             .count();
         let has_faults = count + missing.len() + unreached.len() > 0;
         has_faults.then(|| BuiltIn::Faults.property(assess(count, "fault", &missing, unreached)))
+    }
+
+    pub(super) fn of_options(&self) -> Option<Property> {
+        let name = self.unused_options.first()?;
+        let reason = format!("search.vary names {name}, which has no effect; add {{option.{name}}} to a command");
+        Some(BuiltIn::Exercised.property(Assessment::untested(reason).required()))
     }
 
     pub(super) fn of_workloads(&self, exercised: &Exercised, unreached: &[String]) -> Property {

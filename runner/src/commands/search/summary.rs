@@ -162,6 +162,7 @@ impl OwnCoverage for SearchSummary {
 
         let mut properties = vec![self.enough_tests(), workloads];
         properties.extend(required.of_faults(&self.exercised, &self.unreached("faults")));
+        properties.extend(required.of_options());
         properties.extend_from_slice(&self.properties);
         allow(&required.allowed, &mut properties);
         properties

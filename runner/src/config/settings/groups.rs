@@ -68,7 +68,7 @@ flag_group! {
     /// The settings of `tribunal crash-test`.
     CrashTestFlags(RunConfig { crash_test: true, name: "crash-test".to_owned(), ..RunConfig::default() }) {
         system: "System to test: a system file, or a name from `tribunal list systems`",
-        workload: "What the client does; see `tribunal list workloads` [default: the first one that the system supports]",
+        workload: "What the client does; see `tribunal list workloads` [default: register, or one that suits the system file]",
         time_limit: "How long to try crash states [default: 30s, or up to 3m if a pass needs it]",
         filesystem,
         torn_sectors,

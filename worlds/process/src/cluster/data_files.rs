@@ -1,32 +1,90 @@
-//! Finds out whether the nodes keep anything in their data directories.
+//! Finds out where local nodes keep their files. A power failure affects only their data directories.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+
+use tribunal_history::NodeId;
 
 use super::Cluster;
 use super::launcher::node_command;
+use crate::SystemFile;
+
+/// A file with one of these in its path holds no data of a store.
+const NOT_DATA: [&str; 7] = [
+    "/proc/",
+    "/sys/",
+    "/dev/",
+    "/hsperfdata_",
+    ".pid",
+    ".lock",
+    " (deleted)",
+];
 
 impl Cluster {
-    /// Returns true if it is certain that no node has created a file in its data directory. A power failure then has
-    /// nothing to lose. The directories of containers and SSH hosts are not inspected.
-    #[doc(hidden)]
-    pub fn has_empty_disks(&self) -> bool {
-        let is_local = self.layout.config.system.require_local_nodes().is_ok();
-        let Some(file) = self.layout.file().filter(|_| is_local) else {
-            return false;
-        };
-
-        self.hosts().into_iter().all(|node| {
-            let data = self.data_dir(node);
-            let command = node_command(file, self.layout.details.roles.of(node));
-            let provided: Vec<PathBuf> = command
-                .iter()
-                .flat_map(|command| command.files.keys())
-                .map(|name| data.join(name))
-                .collect();
-            matches!(has_own_file(&data, &provided), Ok(false))
-        })
+    fn local_file(&self) -> Option<&SystemFile> {
+        self.layout
+            .file()
+            .filter(|_| self.layout.config.system.require_local_nodes().is_ok())
     }
+
+    /// Returns the nodes that have certainly created no file in their data directories.
+    #[doc(hidden)]
+    pub fn nodes_without_files(&self) -> Vec<NodeId> {
+        let Some(file) = self.local_file() else {
+            return Vec::new();
+        };
+        let is_empty = |node: &NodeId| {
+            let data = self.data_dir(*node);
+            let command = node_command(file, self.layout.details.roles.of(*node));
+            let names = command.iter().flat_map(|command| command.files.keys());
+            let provided: Vec<PathBuf> = names.map(|name| data.join(name)).collect();
+            matches!(has_own_file(&data, &provided), Ok(false))
+        };
+        self.hosts().into_iter().filter(is_empty).collect()
+    }
+
+    /// Returns the files outside their own directories that nodes have open for writing.
+    #[doc(hidden)]
+    pub fn files_outside_data(&self) -> BTreeSet<PathBuf> {
+        let inherited = written_files(std::process::id());
+        let mut files = BTreeSet::new();
+
+        // The paths of a node with an image are not those of this machine.
+        let is_visible = |node| self.local_file().is_some() && self.layout.details.roles.of(node).image.is_none();
+        for (node, thread) in self.cpu_waits().into_keys().filter(|(node, _)| is_visible(*node)) {
+            let Ok(own) = self.layout.directory(node).canonicalize() else {
+                continue;
+            };
+            let written = written_files(thread).into_iter();
+            files.extend(written.filter(|path| !path.starts_with(&own) && !inherited.contains(path)));
+        }
+        files.retain(|path| {
+            let may_be_data = !NOT_DATA.iter().any(|part| path.to_string_lossy().contains(part));
+            may_be_data && path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0)
+        });
+        files
+    }
+}
+
+/// Returns what a thread has open for writing, apart from its standard streams. A thread that has exited, or that
+/// Tribunal may not inspect, has nothing.
+fn written_files(thread: u32) -> Vec<PathBuf> {
+    let descriptors = std::fs::read_dir(format!("/proc/{thread}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let written = descriptors.filter(|entry| {
+        // The permissions of such a link show how its file was opened.
+        let is_writable = entry
+            .metadata()
+            .is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
+        is_writable && entry.file_name() != "1" && entry.file_name() != "2"
+    });
+    written
+        .filter_map(|entry| std::fs::read_link(entry.path()).ok())
+        .collect()
 }
 
 /// Returns true if there is a file below `dir` that Tribunal has not `provided`. An empty one counts, because its

@@ -21,16 +21,23 @@ pub(super) struct Launcher {
     pub(super) layout: Arc<Layout>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
     etcd_flags: Vec<String>,
+    workload: Option<String>,
 }
 
 impl Launcher {
     /// Creates a launcher with one host for each node, in order.
-    pub(super) fn new(layout: Arc<Layout>, hosts: Vec<Box<dyn Host>>, etcd_flags: Vec<String>) -> Self {
+    pub(super) fn new(
+        layout: Arc<Layout>,
+        hosts: Vec<Box<dyn Host>>,
+        etcd_flags: Vec<String>,
+        workload: Option<String>,
+    ) -> Self {
         let hosts = layout.nodes.iter().copied().zip(hosts).collect();
         Self {
             layout,
             hosts,
             etcd_flags,
+            workload,
         }
     }
 
@@ -144,6 +151,9 @@ impl Launcher {
         }
         if role.is_read_only {
             job = job.read_only_directory();
+        }
+        if let Some(workload) = self.workload.as_ref().filter(|_| self.layout.details.compose.is_none()) {
+            job = job.env(crate::embedded::WORKLOAD_VARIABLE, workload);
         }
         if !role.env.is_empty() {
             let values = self.values(file, node);

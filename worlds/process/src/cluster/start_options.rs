@@ -9,6 +9,7 @@ use tribunal_clients::BuiltInClient;
 pub struct StartOptions {
     pub(super) built_in: Option<Arc<BuiltInClient>>,
     pub(super) etcd_flags: Vec<String>,
+    pub(super) workload: Option<String>,
 }
 
 impl StartOptions {
@@ -23,5 +24,14 @@ impl StartOptions {
     #[must_use]
     pub fn etcd_flags(self, etcd_flags: Vec<String>) -> Self {
         Self { etcd_flags, ..self }
+    }
+
+    /// Names the workload, for an embedded engine.
+    #[must_use]
+    pub fn workload(self, name: &str) -> Self {
+        Self {
+            workload: Some(name.to_owned()),
+            ..self
+        }
     }
 }

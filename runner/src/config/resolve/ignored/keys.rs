@@ -25,7 +25,7 @@ type KeyRule = IgnoreRule<fn(&KeyInUse<'_>) -> bool>;
 pub(super) const RULES: &[KeyRule] = &[
     IgnoreRule {
         settings: "options.*",
-        when: |key| !key.file.text.contains(&format!("{{option.{}}}", key.name)),
+        when: |key| !key.file.uses_option(key.name),
         reason: "no `{option.NAME}` in the file inserts it",
     },
     IgnoreRule {
@@ -115,6 +115,10 @@ impl FileKeys {
     /// Returns the keys that no command can use.
     pub fn ignored(&self) -> Vec<IgnoredSetting> {
         self.usage(false).ignored()
+    }
+
+    pub(crate) fn uses_option(&self, name: &str) -> bool {
+        self.text.contains(&format!("{{option.{name}}}"))
     }
 
     pub(super) fn usage(&self, is_crash_test: bool) -> SettingUsage {
