@@ -3,8 +3,39 @@
 use std::collections::BTreeMap;
 
 use crate::event::{Cause, Ending, Event};
+use crate::fields::Fields;
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::value::Value;
+use crate::view::ValueView;
+
+/// The field of an input that names the process whose session the operation continues.
+///
+/// A process runs one operation at a time, and ends with an indeterminate one. So an importer may need several
+/// processes for one client. [`pair`] removes the field, and gives all of their operations the same process.
+#[doc(hidden)]
+pub const SESSION_FIELD: &str = "tribunal/session";
+
+/// Returns the process whose session an operation with this input continues, if that is not its own.
+#[doc(hidden)]
+#[inline]
+pub fn continued_session(input: ValueView<'_>) -> Option<ProcessId> {
+    match input.get(SESSION_FIELD)? {
+        ValueView::Int(process) => u32::try_from(process).ok().map(ProcessId),
+        _ => None,
+    }
+}
+
+/// Returns an input without its [`SESSION_FIELD`].
+fn without_session(input: Value) -> Value {
+    let Value::Map(fields) = &input else { return input };
+    let others = fields.iter().filter(|(name, _)| *name != SESSION_FIELD);
+    let others: Fields = others.map(|(name, value)| (name, value.clone())).collect();
+    if others.is_empty() {
+        Value::Null
+    } else {
+        Value::Map(others)
+    }
+}
 
 /// An operation of a client, with its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,11 +148,18 @@ fn pair_with<'a>(
                         open: operations[index].invoked,
                     });
                 }
+
+                let session = continued_session((&invocation.input).into());
+                let input = copy(&invocation.input);
                 operations.push(Operation {
-                    process,
+                    process: session.unwrap_or(process),
                     node: invocation.node,
                     function: invocation.function.clone(),
-                    input: copy(&invocation.input),
+                    input: if session.is_some() {
+                        without_session(input)
+                    } else {
+                        input
+                    },
                     invoked: seq,
                     invoked_ns: invocation.time_ns,
                     ending: Ending::Info,

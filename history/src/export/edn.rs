@@ -16,10 +16,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use crate::event::{Ending, Event};
+use crate::event::{Ending, Event, invocations};
+use crate::id::{ProcessId, Seq};
 use crate::import::edn::quoted;
-use crate::import::reading::named;
-use crate::operation::{Operation, PairError, pair};
+use crate::import::reading::{LOG_FUNCTIONS, named};
+use crate::operation::{Operation, PairError, SESSION_FIELD, pair};
 use crate::text::{grouped, plural};
 use crate::time::is_time;
 use crate::value::Value;
@@ -58,7 +59,11 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         .iter()
         .filter(|operation| key_of(operation).is_some())
         .count();
-    if keyed != 0 && keyed != operations.len() {
+    // A poll may cover several keys, so the operations on logs have theirs in a field.
+    let is_log = operations.iter().any(|operation| {
+        operation.input.get("message").is_some() && LOG_FUNCTIONS.contains(&operation.function.as_str())
+    });
+    if !is_log && keyed != 0 && keyed != operations.len() {
         let (all, bare) = (operations.len(), operations.len() - keyed);
         return Err(ExportError::Keys(format!(
             "{bare} of {all} have no key; EDN cannot represent a mix of operations with and without keys",
@@ -66,7 +71,14 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
             all = plural(all, "operation")
         )));
     }
-    let is_tuple = keyed > 0 && key.is_none();
+    let keys = match key {
+        _ if is_log => KeyForm::Field,
+        Some(_) => KeyForm::Omitted,
+        None => KeyForm::Tuple,
+    };
+
+    // Other checkers need the processes as they were recorded, each with one operation at a time.
+    let processes: BTreeMap<Seq, ProcessId> = invocations(events).map(|one| (one.seq, one.process)).collect();
     // Both events of each operation, in the order of the run.
     let mut rows: BTreeMap<u64, (&Operation, bool)> = BTreeMap::new();
     for operation in &operations {
@@ -76,9 +88,17 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         }
     }
     for (index, (operation, is_end)) in rows.into_values().enumerate() {
-        row(index, operation, is_end, is_tuple, out)?;
+        row(index, (operation, processes[&operation.invoked]), is_end, keys, out)?;
     }
     Ok(operations.len())
+}
+
+/// The place of an operation's key in its rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyForm {
+    Omitted,
+    Tuple,
+    Field,
 }
 
 fn key_of(operation: &Operation) -> Option<&Value> {
@@ -93,7 +113,13 @@ fn found(operation: &Operation) -> Option<&Value> {
     operation.output.get("actual").filter(|_| is_read)
 }
 
-fn row(index: usize, operation: &Operation, is_end: bool, is_tuple: bool, out: &mut impl Write) -> io::Result<()> {
+fn row(
+    index: usize,
+    (operation, process): (&Operation, ProcessId),
+    is_end: bool,
+    keys: KeyForm,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let did_not_hold =
         operation.function == "cas" && operation.output.get("swapped").and_then(Value::as_bool) == Some(false);
     let kind = match (is_end, operation.ending) {
@@ -108,11 +134,10 @@ fn row(index: usize, operation: &Operation, is_end: bool, is_tuple: bool, out: &
         None => (operation.function.as_str(), with_keywords(value(operation, is_end))),
     };
     let mut text = format!(
-        "{{:index {index}, :type :{kind}, :process {}, :f {}, :value ",
-        operation.process,
+        "{{:index {index}, :type :{kind}, :process {process}, :f {}, :value ",
         name(function)
     );
-    match key_of(operation).filter(|_| is_tuple) {
+    match key_of(operation).filter(|_| keys == KeyForm::Tuple) {
         Some(key) => {
             text.push('[');
             match key.as_text() {
@@ -124,6 +149,15 @@ fn row(index: usize, operation: &Operation, is_end: bool, is_tuple: bool, out: &
             text.push(']');
         }
         None => put(&value, &mut text),
+    }
+    if let Some(key) = key_of(operation)
+        .and_then(Value::as_text)
+        .filter(|_| keys == KeyForm::Field)
+    {
+        text.push_str(&format!(", :key {}", named(key)));
+    }
+    if process != operation.process && !is_end {
+        text.push_str(&format!(", :{SESSION_FIELD} {}", operation.process));
     }
     let time_ns = if is_end {
         operation.completed_ns.unwrap_or(operation.invoked_ns)

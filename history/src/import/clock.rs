@@ -7,14 +7,17 @@ use jiff::tz::TimeZone;
 use super::edn::{Edn, Position};
 use super::reading::{RowError, row_error};
 
+/// An end time from this one on means that the operation never returned, as with Go's `math.MaxInt64`.
+const NEVER: i64 = 1 << 62;
+
 /// Notation of a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Clock {
     /// A whole number of nanoseconds, or of an unknown unit.
     #[default]
     Bare,
-    /// A decimal number of seconds. Whole numbers beside it are seconds, too.
-    Decimal,
+    /// A decimal number, multiplied by ten to this power. All numbers of a file get the same scale once it is read.
+    Decimal(u8),
     /// A time with a known unit.
     WithUnit,
 }
@@ -28,6 +31,31 @@ pub(super) struct Moment {
 }
 
 impl Moment {
+    /// Returns true if this end time is a placeholder, because the operation never returned.
+    pub fn is_unset_end(self, start: Self) -> bool {
+        let is_never = self.ns >= NEVER && !matches!(self.clock, Clock::Decimal(1..));
+        is_never || self.ns <= 0 && start.ns >= 0 && self.ns < start.ns
+    }
+
+    /// Returns the largest scale that fits a number without a unit. `None` if it says nothing about the file's scale.
+    pub fn scale(self) -> Option<u8> {
+        match self.clock {
+            Clock::Bare | Clock::Decimal(0) if self.ns >= NEVER => None,
+            Clock::Bare => Some(scale_of(self.ns as f64)),
+            Clock::Decimal(scale) => Some(scale),
+            Clock::WithUnit => None,
+        }
+    }
+
+    /// Returns the nanoseconds in a file whose numbers have this scale.
+    pub fn rescaled(self, scale: u8) -> i64 {
+        match self.clock {
+            Clock::Bare => self.ns.saturating_mul(10_i64.pow(scale.into())),
+            Clock::Decimal(own) => self.ns / 10_i64.pow(own.saturating_sub(scale).into()),
+            Clock::WithUnit => self.ns,
+        }
+    }
+
     /// Reads a time; `None` if the value is none. The name of the member may give the unit, in nanoseconds.
     pub fn of(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
         let known = |ns| Self {
@@ -37,10 +65,10 @@ impl Moment {
         let number = |text: &str| {
             let number: f64 = text.parse().ok().filter(|number: &f64| number.is_finite())?;
             Some(match unit_ns {
-                Some(unit_ns) => known(product(number, unit_ns as f64)),
+                Some(unit_ns) => known(product(text, number, unit_ns)),
                 None => Self {
-                    ns: of_decimal(number),
-                    clock: Clock::Decimal,
+                    ns: product(text, number, 10_i64.pow(scale_of(number).into())),
+                    clock: Clock::Decimal(scale_of(number)),
                 },
             })
         };
@@ -75,17 +103,31 @@ pub(super) fn time(at: Position, name: &str, value: &Edn, unit_ns: Option<i64>) 
     }
 }
 
-/// Converts decimal seconds to nanoseconds. Fewer than 9 billion seconds have passed since 1970, so a larger number
-/// counts milliseconds, and so on.
-pub(super) fn of_decimal(number: f64) -> i64 {
-    let unit_ns = [1e9, 1e6, 1e3].into_iter().find(|unit| number.abs() * unit < 9e18);
-    product(number, unit_ns.unwrap_or(1.0))
+/// Returns true for the date that Go and .NET write for a time that was never set, in any time zone.
+pub(super) fn is_zero_date(value: &Edn) -> bool {
+    matches!(value, Edn::Text(text) if text.starts_with("0001-01-01") || text.starts_with("0000-12-31"))
 }
 
-/// Multiplies whole and fractional part separately: together they have more digits than a floating-point number.
-fn product(number: f64, unit_ns: f64) -> i64 {
-    let whole = (number.trunc() as i64).saturating_mul(unit_ns as i64);
-    whole.saturating_add((number.fract() * unit_ns) as i64)
+/// Returns the power of ten that converts a number to nanoseconds. Fewer than 9 billion seconds have passed since 1970,
+/// so a larger number counts milliseconds, and so on.
+fn scale_of(number: f64) -> u8 {
+    let fits = |scale: &u8| number.abs() * 10_f64.powi((*scale).into()) < 9e18;
+    [9, 6, 3].into_iter().find(fits).unwrap_or(0)
+}
+
+/// Multiplies the `number` that was parsed from `text`. Its whole and fractional parts are read separately, since
+/// together they have more digits than a floating-point number.
+fn product(text: &str, number: f64, unit_ns: i64) -> i64 {
+    let exact_parts = || {
+        let point = text.find('.').filter(|_| !text.contains(['e', 'E']))?;
+        let fraction: f64 = text[point..].parse().ok()?;
+        Some((text[..point].parse().ok()?, fraction.copysign(number)))
+    };
+    let (whole, fraction) = exact_parts().unwrap_or((number.trunc() as i64, number.fract()));
+
+    whole
+        .saturating_mul(unit_ns)
+        .saturating_add((fraction * unit_ns as f64).round() as i64)
 }
 
 /// Returns the nanoseconds of a date such as `2024-05-01T10:00:00.5Z`; without a zone it is in UTC.
@@ -108,13 +150,13 @@ mod tests {
             (Edn::Int(5), None, Some((5, Clock::Bare))),
             (Edn::Int(5), Some(1_000_000), Some((5_000_000, Clock::WithUnit))),
             (text("5"), None, Some((5, Clock::Bare))),
-            (decimal("1.5"), None, Some((1_500_000_000, Clock::Decimal))),
+            (decimal("1.5"), None, Some((1_500_000_000, Clock::Decimal(9)))),
             (text("1.5"), Some(1_000_000), Some((1_500_000, Clock::WithUnit))),
             // Milliseconds since 1970.
             (
                 decimal("1714557600000.5"),
                 None,
-                Some((1_714_557_600_000_500_000, Clock::Decimal)),
+                Some((1_714_557_600_000_500_000, Clock::Decimal(6))),
             ),
             (
                 text("2024-05-01 10:00:00.5"),

@@ -8,9 +8,11 @@
 //! {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "a"}, "Call": 10, "Output": {}, "Return": 20}
 //! ```
 
+mod logs;
+
 use std::collections::BTreeSet;
 
-use super::clock::{Moment, time};
+use super::clock::{Moment, is_zero_date, time};
 use super::edn::{Edn, Position};
 use super::functions::is_function;
 use super::interpretation::{Ambiguity, Entry};
@@ -85,6 +87,10 @@ pub(super) struct Cells {
     pub is_final: bool,
     /// The fields that have no role.
     pub unknown: Vec<(FieldId, Edn)>,
+    /// The texts in fields that are usually irrelevant, such as `note`.
+    pub remarks: Vec<(FieldId, Edn)>,
+    /// True if the row is an operation on a log, with its messages and offsets in fields.
+    pub is_log: bool,
     /// A field with a list of objects, which may be the operations.
     pub list: Option<FieldId>,
 }
@@ -146,16 +152,30 @@ impl FieldTable {
         if row.iter().any(|(_, value)| matches!(value, Edn::Map(_))) {
             self.flatten(&mut row, options);
         }
-        let mut cells = Cells::default();
+
+        let mut cells = Cells {
+            is_log: !options.is_for_model && self.open_log_row(&mut row, &options.mapping),
+            ..Cells::default()
+        };
+        let has_value = cells.is_log
+            && row
+                .iter()
+                .any(|(id, _)| matches!(self[*id].role, Some(Role::Value | Role::Input)));
+        if !options.mapping.is_empty() {
+            self.combine(&mut row, Role::Key);
+            self.combine(&mut row, Role::Client);
+        }
+
         for (id, mut value) in row.drain(..) {
-            if is_json
-                && self[id]
-                    .role
-                    .is_some_and(|role| (Role::Key..=Role::Expected).contains(&role))
-            {
+            let role = if cells.is_log {
+                self[id].role_in_log(has_value)
+            } else {
+                self[id].role
+            };
+            if is_json && role.is_some_and(|role| (Role::Key..=Role::Offset).contains(&role)) {
                 value = of_json(value);
             }
-            self.assign(at, &mut cells, id, value)?;
+            self.assign(at, &mut cells, (id, role), value)?;
         }
         self.row = row;
         if cells.signals.len() > 1 {
@@ -167,6 +187,28 @@ impl FieldTable {
             cells.start = cells.time.take();
         }
         Ok(cells)
+    }
+
+    /// Joins the fields to which the mapping gives the same role, such as a table and a row that make up a key.
+    fn combine(&mut self, row: &mut Vec<(FieldId, Edn)>, role: Role) {
+        let is_part =
+            |(id, value): &(FieldId, Edn)| self[*id].is_stated && self[*id].role == Some(role) && *value != Edn::Nil;
+        if row.iter().filter(|field| is_part(field)).count() < 2 {
+            return;
+        }
+
+        let mut parts: Vec<_> = row.extract_if(.., |field| is_part(field)).collect();
+        parts.sort_by_key(|(id, _)| *id);
+        let (ids, values): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        row.push((ids[0], Edn::Other(of_json(Edn::List(values)).to_string())));
+        for id in ids {
+            self.use_as(id, role);
+        }
+    }
+
+    /// Returns true if a row had a field with this name.
+    pub fn has(&self, path: &str) -> bool {
+        self.fields.iter().any(|field| field.path == path)
     }
 
     fn append(
@@ -288,10 +330,16 @@ impl FieldTable {
     }
 
     /// Puts the value of a field into the cell of its role.
-    fn assign(&mut self, at: Position, cells: &mut Cells, id: FieldId, value: Edn) -> Result<(), RowError> {
+    fn assign(
+        &mut self,
+        at: Position,
+        cells: &mut Cells,
+        (id, role): (FieldId, Option<Role>),
+        value: Edn,
+    ) -> Result<(), RowError> {
         let field = &self[id];
         let may_be_list =
-            !field.is_jepsen && !field.is_stated && !matches!(field.role, Some(Role::Input | Role::Output));
+            !cells.is_log && !field.is_jepsen && !field.is_stated && !matches!(role, Some(Role::Input | Role::Output));
         if may_be_list && matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) {
             cells.list = Some(id);
             return Ok(());
@@ -301,7 +349,7 @@ impl FieldTable {
             source,
             word,
         };
-        let role = match field.role {
+        let role = match role {
             // Null is a value, or a missing outcome. In any other field it says nothing.
             Some(role @ (Role::Value | Role::Input | Role::Output | Role::Result | Role::Outcome)) => role,
             _ if value == Edn::Nil => return Ok(()),
@@ -316,6 +364,7 @@ impl FieldTable {
             }
         };
         match role {
+            Role::End if is_zero_date(&value) => return self.assign_time(at, cells, (id, role), Edn::Int(0)),
             Role::Time | Role::Start | Role::End => return self.assign_time(at, cells, (id, role), value),
             Role::Type => cells.signals.push(signal(Source::Type, value)),
             Role::Outcome => cells.signals.push(signal(Source::Outcome, value)),
@@ -329,6 +378,9 @@ impl FieldTable {
                 other => cells.set(Role::Value, id, other),
             },
             Role::Final => cells.is_final = value == Edn::Bool(true),
+            Role::Ignore if field.scope == Scope::Row && matches!(value, Edn::Text(_)) => {
+                cells.remarks.push((id, value))
+            }
             Role::Ignore => {}
             _ => return self.assign_slot(cells, (id, role), value),
         }
@@ -486,7 +538,7 @@ impl FieldTable {
     /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
     /// as an error field in a run without errors.
     pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
-        let is_missing = |name: &&str| self.fields.iter().all(|field| field.path != *name);
+        let is_missing = |name: &&str| !self.has(name);
         for name in mapping.names(Section::Fields).filter(is_missing) {
             let unstated = self
                 .fields

@@ -23,7 +23,9 @@ pub(super) struct Function {
 /// Returns the name in the built-in specifications for any spelling of it.
 pub(super) fn usual_name(function: &str) -> Option<&'static str> {
     let plain = function.trim().to_ascii_lowercase().replace(['_', ' '], "-");
-    let others = ["cas", "read", "get", "dequeue", "drain", "generate", "txn"];
+    let others = [
+        "cas", "read", "get", "dequeue", "drain", "generate", "txn", "send", "poll",
+    ];
     match plain.as_str() {
         "compare-and-set" | "compare-and-swap" | "compareandset" | "compareandswap" => Some("cas"),
         "set" => Some("put"),
@@ -84,6 +86,13 @@ impl FunctionTable {
         let is_it = |record: &&Record| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
         let name = &self.0.iter().find(is_it)?.function.as_ref()?.name;
         (name.as_bytes() == recorded).then_some(name)
+    }
+
+    /// Returns true if a function occurred under this name, in the file or in the history.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|record| {
+            word(&record.recorded) == name || record.function.as_ref().is_some_and(|function| function.name == name)
+        })
     }
 
     pub fn entries(&self) -> impl Iterator<Item = Entry> {

@@ -174,9 +174,16 @@ impl HistoryShape {
             return Ask(Vec::new());
         }
         if self.is_of(&KAFKA)
-            && (self.functions.contains("poll") || self.functions.contains("send") && self.writes_lists)
+            && (self.functions.contains("poll")
+                || self.functions.contains("send") && (self.writes_lists || self.reads_maps))
         {
             return Certain("kafka");
+        }
+        if self.functions.contains("consume")
+            && self.functions.contains("send")
+            && self.is_of(&["send", "poll", "consume"])
+        {
+            return Certain("log");
         }
         if self.has_transactions {
             return match self.has_others {
@@ -234,8 +241,8 @@ impl HistoryShape {
         if self.is_of(&["insert", "read"]) && !self.reads_single && !self.reads_maps {
             return Ask(vec!["causal-reverse", "set"]);
         }
-        if self.is_of(&["enqueue", "dequeue", "drain"]) {
-            return match self.functions.contains("drain") {
+        if self.is_of(&["enqueue", "dequeue", "drain", "receive", "ack"]) {
+            return match !self.is_of(&["enqueue", "dequeue"]) {
                 true => Certain("total-queue"),
                 false => Ask(vec!["fifo-queue", "total-queue", "unordered-queue"]),
             };

@@ -1,8 +1,9 @@
 //! The record of how a file was read: the mapping that was applied, and the guesses that a verdict may depend on.
 
 use super::edn::{Position, quoted};
-use super::mapping::{Mapping, Section, UNDECIDED};
+use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
 use super::reading::RowError;
+use super::suspects::SuspectField;
 use crate::text::grouped;
 
 /// One entry of the mapping that was applied, stated or inferred.
@@ -79,6 +80,9 @@ pub struct Interpretation {
     pub(super) value_field: Option<String>,
     /// The usual names of functions that were kept as recorded, such as `put` for `SET`.
     pub(super) usual_names: Mapping,
+    /// The user's mapping.
+    pub(super) stated: Mapping,
+    pub(super) suspects: Vec<SuspectField>,
 }
 
 impl Interpretation {
@@ -86,6 +90,40 @@ impl Interpretation {
     /// their [alternatives](Ambiguity::alternatives), and compare.
     pub fn ambiguities(&self) -> &[Ambiguity] {
         &self.ambiguities
+    }
+
+    /// Returns the question about an ignored field that may be the outcome in one of these rows.
+    #[doc(hidden)]
+    pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {
+        self.suspects.iter().find_map(|suspect| {
+            let at = *suspect.rows.iter().find(|at| rows.contains(at))?;
+            Some(Ambiguity {
+                at,
+                ..suspect.question.clone()
+            })
+        })
+    }
+
+    /// Returns the entries of a table that need no answer: those that were applied, and all that the user has stated.
+    fn settled(&self, section: Section) -> Vec<(&str, &str)> {
+        let stated = self
+            .stated
+            .names(section)
+            .filter_map(|name| Some((name, self.stated.get(section, name)?)));
+        let is_inferred = |entry: &&Entry| entry.section == section && self.stated.get(section, &entry.name).is_none();
+        let inferred = self
+            .entries
+            .iter()
+            .filter(is_inferred)
+            .map(|entry| (entry.name.as_str(), entry.meaning.as_str()));
+        let mut settled: Vec<_> = stated.chain(inferred).collect();
+
+        // The words in a suspect field have not been read yet, and would raise new questions.
+        if section == Section::Outcomes && !self.suspects.is_empty() && self.stated.get(section, OTHER_ERRORS).is_none()
+        {
+            settled.push((OTHER_ERRORS, "info"));
+        }
+        settled
     }
 
     /// Returns the field that was inferred to have the values of operations.
@@ -121,16 +159,22 @@ impl Interpretation {
     /// Returns the mapping that was applied as TOML, with `"?"` for each ambiguity, after a line that says how to use
     /// it.
     pub fn template(&self) -> String {
-        let mut text = match self.ambiguities.is_empty() {
+        let is_new = |new: &&Ambiguity| self.ambiguities.iter().all(|old| old.name != new.name);
+        let suspects = self.suspects.iter().map(|suspect| &suspect.question).filter(is_new);
+        let questions: Vec<&Ambiguity> = self.ambiguities.iter().chain(suspects).collect();
+
+        let mut text = match questions.is_empty() {
             true => "Save this mapping to a file, correct it, and pass the file to --mapping:\n",
             false => "Save this mapping to a file, replace each \"?\", and pass the file to --mapping:\n",
         }
         .to_owned();
         for section in Section::ALL {
-            let open: Vec<&Ambiguity> = self.ambiguities.iter().filter(|one| one.section == section).collect();
-            let is_settled = |entry: &&Entry| entry.section == section && open.iter().all(|one| one.name != entry.name);
-            let settled = self.entries.iter().filter(is_settled);
-            let settled = settled.map(|entry| format!("{} = {}\n", key(&entry.name), quoted(&entry.meaning)));
+            let open: Vec<_> = questions.iter().filter(|one| one.section == section).collect();
+            let settled = self
+                .settled(section)
+                .into_iter()
+                .filter(|(name, _)| open.iter().all(|one| one.name != *name));
+            let settled = settled.map(|(name, meaning)| format!("{} = {}\n", key(name), quoted(meaning)));
             let open = open.iter().map(|one| {
                 let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
                 format!(

@@ -12,7 +12,6 @@ use std::io::BufRead;
 
 use super::direct;
 use super::edn::{Edn, EdnError, Position, Reader};
-use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
 use super::reading::{Rows, row_error};
 use super::row::RowParser;
@@ -40,17 +39,17 @@ pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
     }
-    parser.finish(reader.logged())?;
+    parser.skip_lines(reader.logged());
+    parser.finish()?;
     Ok(rows)
 }
 
-/// Appends all rows of a file to `rows`. Returns how they were read, and notes for the user.
+/// Appends all rows of a file to `rows`.
 pub(super) fn read_into(
     rows: &mut Rows,
     mut reader: Reader<impl BufRead>,
-    options: &ReadOptions,
-) -> Result<(Interpretation, Vec<String>), RowsError> {
-    let mut parser = RowParser::new(options);
+    parser: &mut RowParser<'_>,
+) -> Result<(), RowsError> {
     let mut value = Vec::new();
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?);
@@ -64,7 +63,8 @@ pub(super) fn read_into(
             offered.map_err(EdnError::from)?;
         }
     }
-    Ok(parser.finish(reader.logged())?)
+    parser.skip_lines(reader.logged());
+    Ok(())
 }
 
 /// Reads one row.

@@ -18,6 +18,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use super::edn::Edn;
 use super::outcome::Meaning;
@@ -28,6 +29,9 @@ use crate::text::listed;
 
 /// The placeholder for a meaning that the user still has to fill in.
 pub(super) const UNDECIDED: &str = "?";
+
+/// The name of the outcome entry for all errors that have none of their own.
+pub(super) const OTHER_ERRORS: &str = "*";
 
 /// A table of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,16 +166,28 @@ impl Mapping {
     /// Returns the meaning of a word in a field of a function's row. The most specific entry applies.
     pub(super) fn outcome_of(&self, function: &str, field: &str, said: &Edn) -> Option<Meaning> {
         self.names(Section::Outcomes).next()?;
-        let word = word(said);
-        let entries = [
-            format!("{function}: {field}={word}"),
-            format!("{function}: {word}"),
-            format!("{field}={word}"),
-            word,
-        ];
-        let name = entries.iter().find_map(|entry| self.get(Section::Outcomes, entry))?;
-        Meaning::ALL.into_iter().find(|meaning| meaning.name() == name)
+        self.first_outcome(outcome_names(function, field, said))
+            .map(|(_, meaning)| meaning)
     }
+
+    /// Returns the first of these entries that the table of outcomes has, with its meaning.
+    pub(super) fn first_outcome(&self, names: impl IntoIterator<Item = String>) -> Option<(String, Meaning)> {
+        names.into_iter().find_map(|name| {
+            let stated = self.get(Section::Outcomes, &name)?;
+            Some((name, Meaning::ALL.into_iter().find(|meaning| meaning.name() == stated)?))
+        })
+    }
+}
+
+/// Returns the names of the entries that match a word in a field of a function's row, the most specific first.
+pub(super) fn outcome_names(function: &str, field: &str, said: &Edn) -> [String; 4] {
+    let word = word(said);
+    [
+        format!("{function}: {field}={word}"),
+        format!("{function}: {word}"),
+        format!("{field}={word}"),
+        word,
+    ]
 }
 
 /// Options for reading the history of another tool. Tribunal's own formats ignore them.
@@ -186,4 +202,10 @@ pub struct ReadOptions {
     /// If the file has no times in a known unit, labels its events with the file's own numbers or lines: see
     /// [`Label`](crate::time::Label).
     pub has_labels: bool,
+    /// More files that belong to the same history. All need times from one clock, and each has its own clients. Pass
+    /// positions in such a history to [`locate`](Self::locate).
+    pub merged_files: Vec<PathBuf>,
+    /// True if the caller has chosen a specification, so that notes do not mention the inferred one.
+    #[doc(hidden)]
+    pub has_specification: bool,
 }

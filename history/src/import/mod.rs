@@ -33,11 +33,13 @@ mod interpretation;
 pub mod jepsen;
 pub mod log;
 mod mapping;
+mod merge;
 mod outcome;
 pub mod reading;
 mod row;
 mod sessions;
 mod stream;
+mod suspects;
 mod table;
 mod text;
 mod vocabulary;
@@ -51,6 +53,7 @@ pub use stream::Stream;
 use edn::{EdnError, Position};
 use jepsen::RowsError;
 use reading::{EventSink, Metadata, RowError, Rows};
+use row::RowParser;
 use sessions::Notation;
 
 /// Number of bytes from which the format is detected: enough for what a logger writes before the first operation.
@@ -294,13 +297,15 @@ fn each_event(
             sessions::read_into(&mut rows, notation, source)?;
             None
         }
-        Format::Edn => Some(jepsen::read_into(&mut rows, edn::Reader::new(source), options)?),
-        Format::Json => Some(jepsen::read_into(&mut rows, edn::Reader::json(source), options)?),
+        Format::Edn | Format::Json | Format::Table => {
+            let mut parser = RowParser::new(options);
+            read_rows(format, source, &mut parser, &mut rows)?;
+            Some(parser.finish()?)
+        }
         Format::JepsenLog => {
             log::each_row(source, |row| rows.push(&row))?;
             None
         }
-        Format::Table => Some(table::each_row(source, options, |row| rows.extend(row))?),
         Format::JsonLines | Format::Binary | Format::Etcd => None,
     };
     let (interpretation, notes) = parsed.unzip();
@@ -312,6 +317,20 @@ fn each_event(
     };
     reading::each_event(rows, options, &mut metadata, each)?;
     Ok(metadata)
+}
+
+/// Appends the rows of a table, or of a file in JSON or EDN.
+fn read_rows(
+    format: Format,
+    source: impl BufRead,
+    parser: &mut RowParser<'_>,
+    rows: &mut Rows,
+) -> Result<(), RowsError> {
+    match format {
+        Format::Table => table::each_row(source, parser, |row| rows.extend(row)),
+        Format::Json => jepsen::read_into(rows, edn::Reader::json(source), parser),
+        _ => jepsen::read_into(rows, edn::Reader::new(source), parser),
+    }
 }
 
 impl RowsError {

@@ -5,13 +5,16 @@
 //! few synonyms mean that an operation certainly did not happen. Any other error leaves the outcome unknown. A signal
 //! that could mean something else is recorded as an [`Ambiguity`].
 
+mod combined;
+
 use std::collections::BTreeSet;
 
+use self::combined::CombinedOutcome;
 use super::edn::{Edn, Position};
 use super::fields::{Field, FieldId, FieldTable, Scope};
 use super::functions::Function;
 use super::interpretation::{Ambiguity, Entry};
-use super::mapping::{Mapping, Section};
+use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_names};
 use super::reading::{is_write, word};
 use super::vocabulary::normalized;
 
@@ -149,7 +152,7 @@ fn is_one_of(words: &str, text: &str) -> bool {
     words.split(' ').any(|word| word == text)
 }
 
-fn contains_any(parts: &str, text: &str) -> bool {
+pub(super) fn contains_any(parts: &str, text: &str) -> bool {
     parts.split(' ').any(|part| text.contains(part))
 }
 
@@ -177,6 +180,21 @@ fn is_success(said: &Edn) -> bool {
 pub(super) fn is_error(said: &Edn) -> bool {
     status_code(said).is_some_and(|code| code < 0 || HTTP_ERRORS.contains(&code))
         || contains_any(ERRORS, &word(said).to_ascii_lowercase())
+}
+
+/// Returns the part of a message that says that the request may still have taken effect.
+pub(super) fn doubt_in(message: &str) -> Option<&'static str> {
+    const DOUBTS: &str = "timeout timedout deadline indeterminate ambiguous uncertain doubt maybe connectionreset connectionlost brokenpipe";
+    const WHOLE_WORDS: [&str; 3] = ["unknown", "info", "eof"];
+
+    let text = normalized(message);
+    let part = DOUBTS.split(' ').find(|part| text.contains(part));
+    part.or_else(|| WHOLE_WORDS.into_iter().find(|word| *word == text))
+}
+
+/// Returns true if a value says that an operation succeeded, or that there was no error.
+pub(super) fn is_harmless(said: &Edn) -> bool {
+    is_success(said) || known_word(said) == Some(Meaning::Ok) || is_one_of(NO_ERRORS, &normalized(&word(said)))
 }
 
 /// Like [`is_error`], for a value that is known to be a status or an error.
@@ -301,6 +319,8 @@ struct Case {
     meanings: Vec<Option<WeightedMeaning>>,
     /// The index of the signal that decides, if one says something.
     decisive: Option<usize>,
+    /// The meaning of the signals together, which overrides the decisive one.
+    combined: Option<CombinedOutcome>,
     first: Position,
     count: usize,
     /// True if such an operation returned nothing, or a zero value.
@@ -322,6 +342,10 @@ pub(super) struct OutcomeTable {
     cases: Vec<Case>,
     /// The functions that succeeded at least once.
     succeeded: BTreeSet<String>,
+    /// The questions of the cases that were evicted. One covers all unclear errors of a function.
+    overflow: Vec<Ambiguity>,
+    /// The entries of the mapping that matched a signal.
+    matched: BTreeSet<String>,
 }
 
 impl OutcomeTable {
@@ -337,12 +361,19 @@ impl OutcomeTable {
         let is_it = |case: &Case| case.signals == signals && case.function.name == function.name;
         let index = self.cases.iter().position(is_it).unwrap_or_else(|| {
             let case = Case::new(at, function, signals, fields, mapping);
+            self.record_matches(&function.name, &case.signals, fields, mapping);
+            self.matched
+                .extend(case.combined.iter().map(|combined| combined.name.clone()));
+
             // Messages may contain addresses or IDs. If they fill the table, keep the cases that raise questions.
             if self.cases.len() >= CASES_MAX {
-                let is_plain = |case: &Case| case.count == 1 && case.alternatives(fields, true, true).is_empty();
+                let is_plain = |case: &Case| {
+                    case.count == 1 && case.conflict().is_none() && case.alternatives(fields, true, true).is_empty()
+                };
                 let rarest = || (0..self.cases.len()).min_by_key(|index| self.cases[*index].count);
                 let index = self.cases.iter().rposition(is_plain).or_else(rarest);
-                self.cases.remove(index.unwrap_or_default());
+                let evicted = self.cases.remove(index.unwrap_or_default());
+                self.keep_question(&evicted, fields);
             }
             if case.meaning() == Meaning::Ok && self.succeeded.len() < CASES_MAX {
                 self.succeeded.insert(function.name.clone());
@@ -374,19 +405,73 @@ impl OutcomeTable {
         }
     }
 
+    /// Keeps the question that an evicted case raises, in a form that does not depend on its exact message.
+    fn keep_question(&mut self, case: &Case, fields: &FieldTable) {
+        let function = &case.function.name;
+        let question = case.conflict().or_else(|| {
+            let (_, alternatives) = case.alternatives(fields, true, true).pop()?;
+            Some(Ambiguity {
+                at: case.first,
+                section: Section::Outcomes,
+                name: format!("{function}: {OTHER_ERRORS}"),
+                guess: Some(case.meaning().name()),
+                alternatives: alternatives.into_iter().map(Meaning::name).collect(),
+                problem: format!("it is unclear what this and many other errors mean for {function}"),
+            })
+        });
+
+        let is_new = |new: &Ambiguity| self.overflow.iter().all(|old| old.name != new.name);
+        if let Some(question) = question.filter(is_new)
+            && self.overflow.len() < CASES_MAX
+        {
+            self.overflow.push(question);
+        }
+    }
+
+    /// Records the entries of the mapping that match these signals.
+    pub fn record_matches(&mut self, function: &str, signals: &[Signal], fields: &FieldTable, mapping: &Mapping) {
+        if self.unmatched(mapping).next().is_none() {
+            return;
+        }
+        let names = signals
+            .iter()
+            .flat_map(|signal| outcome_names(function, &fields[signal.field].path, &signal.word));
+        self.matched
+            .extend(names.filter(|name| mapping.get(Section::Outcomes, name).is_some()));
+    }
+
+    /// Returns the entries of the mapping that matched no signal. A default need not match any.
+    pub fn unmatched<'a>(&self, mapping: &'a Mapping) -> impl Iterator<Item = &'a str> {
+        mapping
+            .names(Section::Outcomes)
+            .filter(|name| *name != OTHER_ERRORS && !self.matched.contains(*name))
+    }
+
+    /// Returns true if a case is one of the many rare errors that a single question covers.
+    fn is_in_overflow(&self, case: &Case, fields: &FieldTable) -> bool {
+        let name = format!("{}: {OTHER_ERRORS}", case.function.name);
+        case.count == 1
+            && self.overflow.iter().any(|question| question.name == name)
+            && !case.alternatives(fields, true, true).is_empty()
+    }
+
     /// Returns the words that decided outcomes, each with the number of its operations.
     pub fn entries(&self, fields: &FieldTable) -> Vec<Entry> {
         let mut entries: Vec<Entry> = Vec::new();
-        for case in &self.cases {
+        for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
             let Some(signal) = case.decisive.map(|index| &case.signals[index]) else {
                 continue;
             };
             let (mut name, meaning) = (signal.entry_name(fields), case.meaning().name());
             let differs = |other: &Case| {
                 let is_same_word = |index: usize| other.signals[index].entry_name(fields) == name;
-                other.meaning() != case.meaning() && other.decisive.is_some_and(is_same_word)
+                other.combined.is_none()
+                    && other.meaning() != case.meaning()
+                    && other.decisive.is_some_and(is_same_word)
             };
-            if self.cases.iter().any(differs) {
+            if let Some(combined) = &case.combined {
+                name.clone_from(&combined.name);
+            } else if self.cases.iter().any(differs) {
                 name = format!("{}: {name}", case.function.name);
             }
             match entries.iter_mut().find(|entry| entry.name == name) {
@@ -418,8 +503,13 @@ impl OutcomeTable {
 
     /// Returns the signals whose meaning is a guess.
     pub fn ambiguities(&self, fields: &FieldTable) -> Vec<Ambiguity> {
-        let mut ambiguities: Vec<Ambiguity> = Vec::new();
-        for case in &self.cases {
+        let mut ambiguities: Vec<Ambiguity> = self.overflow.clone();
+        for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
+            let conflict = case
+                .conflict()
+                .filter(|new| ambiguities.iter().all(|old| old.name != new.name));
+            ambiguities.extend(conflict);
+
             let function = &case.function.name;
             let has_succeeded = self.succeeded.contains(function);
             let mut found = case.alternatives(fields, has_succeeded, case.has_empty_output);
@@ -467,9 +557,13 @@ impl OutcomeTable {
                 .iter()
                 .filter(|other| !is_write || other.function.name == case.function.name);
             // If the mapping declares the other value a failure, this one is success.
-            let successful = others.filter(|other| other.meaning() == Meaning::Ok);
-            let mut signals = successful.flat_map(|other| &other.signals);
-            signals.any(|other| other.field == flag.field && other.word != flag.word)
+            let mut successful = others.filter(|other| other.meaning() == Meaning::Ok);
+            let differs = |other: &Case| match other.signals.iter().find(|signal| signal.field == flag.field) {
+                Some(signal) => signal.word != flag.word,
+                // Go's `omitempty` writes a flag only where it is set.
+                None => other.function.name == case.function.name,
+            };
+            successful.any(differs) || flag.word == Edn::Bool(true) && doubt_in(&fields[flag.field].path).is_some()
         };
         // A read that returned a value did succeed.
         let is_doubtful = case.meaning() == Meaning::Ok && (is_write || case.has_empty_output);
@@ -502,7 +596,8 @@ impl Case {
             Some((_, weighted)) if weighted.meaning == Meaning::Ok => absent.or(heaviest),
             _ => heaviest,
         };
-        Self {
+        let mut case = Self {
+            combined: None,
             function: function.clone(),
             decisive: decisive.map(|(index, _)| index),
             signals,
@@ -510,10 +605,15 @@ impl Case {
             first,
             count: 0,
             has_empty_output: false,
-        }
+        };
+        case.combined = case.combine(fields, mapping);
+        case
     }
 
     fn meaning(&self) -> Meaning {
+        if let Some(combined) = &self.combined {
+            return combined.meaning;
+        }
         let weighted = self.decisive.and_then(|index| self.meanings[index]);
         weighted.map_or(Meaning::Ok, |weighted| weighted.meaning)
     }
@@ -531,7 +631,7 @@ impl Case {
         else {
             return Vec::new();
         };
-        if !matches!(weighted.meaning, Meaning::Info | Meaning::Fail) {
+        if self.combined.is_some() || !matches!(weighted.meaning, Meaning::Info | Meaning::Fail) {
             return Vec::new();
         }
         let is_read = !is_write(self.function.usual) && self.function.usual != "txn";

@@ -4,23 +4,23 @@
 //! times, or no operation at all: a phase, a marker, a log line. Three tables give it meaning, each from the user's
 //! mapping first and from the usual words second: [`super::fields`], [`super::functions`] and [`super::outcome`].
 
+mod summary;
+
 use super::clock::{Clock, Moment};
 use super::edn::{Edn, Position};
 use super::fields::{Cells, FieldId, FieldTable, Scope, is_zero};
 use super::functions::{Function, FunctionTable, is_function};
-use super::interpretation::{Ambiguity, Interpretation};
+use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::{Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, is_not_found_phrase, known_word};
 use super::reading::{
-    Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, row_error, shortened,
+    LOG_FUNCTIONS, Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, row_error, shortened,
     with_whole_steps, word,
 };
+use super::suspects::SuspectTable;
 use super::vocabulary::{Role, normalized};
 use crate::event::Ending;
-use crate::text::grouped;
-
-/// An end time from this one on means that the operation never returned, as with Go's `math.MaxInt64`.
-const NEVER: i64 = 1 << 62;
+use crate::operation::SESSION_FIELD;
 
 /// Number of facts that the row of an operation has at least, among the function, the client, and a start or an end.
 const FACTS_MIN: usize = 2;
@@ -40,12 +40,17 @@ pub(super) struct ParsedRow {
     pub is_final: bool,
     /// True if it is a whole operation with one value, which may be its input or its output.
     pub has_one_value: bool,
+    /// The process whose session the row continues, in a file that Tribunal exported.
+    pub session: Option<u32>,
 }
 
 /// Reads the rows of one file, and records how it read them.
 #[derive(Debug)]
 pub(super) struct RowParser<'a> {
-    options: &'a ReadOptions,
+    pub options: &'a ReadOptions,
+    /// The index of the current file, if several are merged.
+    file: usize,
+    suspects: SuspectTable,
     fields: FieldTable,
     functions: FunctionTable,
     outcomes: OutcomeTable,
@@ -86,6 +91,8 @@ impl<'a> RowParser<'a> {
     pub fn new(options: &'a ReadOptions) -> Self {
         Self {
             options,
+            file: 0,
+            suspects: SuspectTable::default(),
             fields: FieldTable::default(),
             functions: FunctionTable::default(),
             outcomes: OutcomeTable::default(),
@@ -103,9 +110,35 @@ impl<'a> RowParser<'a> {
         }
     }
 
+    /// Starts the file with this index among those that are merged.
+    pub fn start_file(&mut self, index: usize) {
+        self.file = index;
+    }
+
+    /// Records the number of log lines between the rows of a file, and the position of the first.
+    pub fn skip_lines(&mut self, logged: Option<(usize, Position)>) {
+        let Some((lines, at)) = logged else { return };
+        let at = at.in_file(self.file);
+        let (count, first) = self.skipped.get_or_insert((0, at));
+        *count += lines;
+        if at.line < first.line {
+            *first = at;
+        }
+    }
+
     /// Reads a row.
     pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
-        let mut cells = self.fields.cells(at, pairs_of(at, row)?, self.options)?;
+        let at = at.in_file(self.file);
+        let mut pairs = pairs_of(at, row)?;
+        let session = pairs
+            .extract_if(
+                ..,
+                |(name, _)| matches!(name, Edn::Keyword(name) if name == SESSION_FIELD),
+            )
+            .next();
+        let session = session.and_then(|(_, process)| whole_number(&process)?.try_into().ok());
+
+        let mut cells = self.fields.cells(at, pairs, self.options)?;
         let who = match cells.get(Role::Client) {
             None => Who::Nobody,
             Some(client) => Who::of(client).ok_or_else(|| RowError {
@@ -122,6 +155,10 @@ impl<'a> RowParser<'a> {
         let Some(function) = self.function(at, &mut cells, &who)? else {
             return Ok(ParsedRow::default());
         };
+        self.outcomes
+            .record_matches(&function.name, &cells.signals, &self.fields, &self.options.mapping);
+        let usual_function = function.usual;
+
         let mut row = Row {
             at,
             who,
@@ -149,6 +186,7 @@ impl<'a> RowParser<'a> {
                 ParsedRow {
                     rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
                     is_final: cells.is_final,
+                    session,
                     ..ParsedRow::default()
                 }
             }
@@ -160,6 +198,9 @@ impl<'a> RowParser<'a> {
             }
         };
         self.record(at, &parsed, &cells)?;
+        if let Some((last, _)) = parsed.rows.last().filter(|(row, _)| row.who != Who::Nemesis) {
+            self.suspects.record(last, usual_function, &cells, &self.fields);
+        }
         Ok(parsed)
     }
 
@@ -263,6 +304,12 @@ impl<'a> RowParser<'a> {
             Meaning::Invoke => row_type,
             _ => self.outcome(row, function, cells, true),
         };
+        if cells.is_log {
+            let (request, response) = self.log_values(row, function, cells);
+            row.value = if row.ending.is_none() { request } else { response };
+            return Ok(());
+        }
+
         let is_write = is_write(function.usual);
         let (value, is_needed) = match row.ending {
             None => (self.input(row, function, cells)?, needs_input(function.usual)),
@@ -292,8 +339,7 @@ impl<'a> RowParser<'a> {
         let at = begin.at;
         (begin.function, begin.time_ns) = (function.name.clone(), Some(start.ns));
         let mut end = begin.clone();
-        let is_unset = |end: &Moment| end.clock == Clock::Bare && (end.ns >= NEVER || end.ns <= 0 && start.ns > 0);
-        let finish = cells.end.filter(|end| !is_unset(end));
+        let finish = cells.end.filter(|end| !end.is_unset_end(start));
         let meaning = self.outcome(&mut end, &function, cells, finish.is_some());
         let has_one_value = self.values(&mut begin, &mut end, (&function, meaning), cells)?;
         self.look_at_pair(&end);
@@ -301,9 +347,6 @@ impl<'a> RowParser<'a> {
             finish.or(cells.end.filter(|end| end.ns > 0 && meaning == Meaning::Ok)),
             end.ending,
         ) {
-            (Some(finish), _) if finish.clock == start.clock && finish.ns < start.ns => {
-                return row_error(at, "the operation ends before it starts");
-            }
             (Some(finish), _) => {
                 end.time_ns = Some(finish.ns);
                 Some((end, finish.clock))
@@ -324,6 +367,7 @@ impl<'a> RowParser<'a> {
                 is_whole: true,
                 is_final: cells.is_final,
                 has_one_value,
+                session: None,
             });
         }
         // A fault was active from its start to its end.
@@ -346,6 +390,11 @@ impl<'a> RowParser<'a> {
         (function, meaning): (&Function, Meaning),
         cells: &mut Cells,
     ) -> Result<bool, RowError> {
+        if cells.is_log {
+            (begin.value, end.value) = self.log_values(end, function, cells);
+            return Ok(false);
+        }
+
         let (is_write, is_for_model) = (is_write(function.usual), self.options.is_for_model);
         let recorded = is_for_model.then(|| self.recorded_output(function, cells)).flatten();
         let has_one_value = is_for_model && recorded.is_none() && cells.get(Role::Input).is_none();
@@ -373,6 +422,52 @@ impl<'a> RowParser<'a> {
             end.value = begin.value.clone();
         }
         Ok(has_one_value)
+    }
+
+    /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
+    fn log_values(&mut self, row: &Row, function: &Function, cells: &mut Cells) -> (Edn, Edn) {
+        let has_value_field = [Role::Value, Role::Output, Role::Result]
+            .into_iter()
+            .any(|role| cells.get(role).is_some());
+        let mut take = |roles: &[Role]| {
+            let mut values = roles.iter().filter_map(|role| cells.take(*role));
+            values.find(|value| *value != Edn::Nil).unwrap_or(Edn::Nil)
+        };
+        let field = |name: &str, value| Edn::Map(vec![(Edn::Text(name.to_owned()), value)]);
+
+        let (values, is_complete) = match function.name.as_str() {
+            "send" => {
+                let message = take(&[Role::Input, Role::Value]);
+                let offset = take(&[Role::Offset, Role::Output, Role::Result]);
+                let is_complete = offset != Edn::Nil;
+                ((field("message", message), field("offset", offset)), is_complete)
+            }
+            "poll" | "consume" => {
+                let offset = take(&[Role::Offset, Role::Input]);
+                let (from, messages) = match take(&[Role::Output, Role::Value, Role::Result]) {
+                    messages @ (Edn::Nil | Edn::List(_) | Edn::Map(_)) => (offset, messages),
+                    Edn::Text(text) if text.is_empty() => (offset, Edn::Nil),
+                    // Next to a single message, the offset is that of the message.
+                    message => (Edn::Nil, Edn::List(vec![Edn::List(vec![offset, message])])),
+                };
+                let is_complete = messages != Edn::Nil
+                    || has_value_field
+                        && !cells
+                            .unknown
+                            .iter()
+                            .any(|(_, value)| matches!(value, Edn::List(_) | Edn::Map(_)));
+                ((field("offsets", from), field("messages", messages)), is_complete)
+            }
+            _ => {
+                let offsets = field("offsets", take(&[Role::Offset, Role::Value, Role::Output]));
+                ((offsets.clone(), offsets), true)
+            }
+        };
+
+        if !is_complete && row.ending == Some(Ending::Ok) {
+            self.ask_for_value(row, cells);
+        }
+        values
     }
 
     /// Sets the ending and the error of a completion, and returns the meaning of its signals.
@@ -553,6 +648,7 @@ impl<'a> RowParser<'a> {
 
     /// Asks for the role of the unknown fields in a row that lacks a value.
     fn ask_for_value(&mut self, row: &Row, cells: &Cells) {
+        let other_role = if cells.is_log { Role::Offset } else { Role::Expected };
         for (id, _) in cells.unknown.iter().filter(|_| row.who != Who::Nemesis) {
             let name = &self.fields[*id].path;
             if self.questions.iter().all(|question| question.name != *name) {
@@ -561,7 +657,7 @@ impl<'a> RowParser<'a> {
                     section: Section::Fields,
                     name: name.clone(),
                     guess: None,
-                    alternatives: [Role::Value, Role::Expected, Role::Ignore].map(Role::name).to_vec(),
+                    alternatives: [Role::Value, other_role, Role::Ignore].map(Role::name).to_vec(),
                     problem: format!("the operation has no value, but has the unknown field {name:?}"),
                 });
             }
@@ -629,125 +725,25 @@ impl<'a> RowParser<'a> {
         }
     }
 
-    /// Returns the ambiguity of values that may be pairs of a key and a value, if nothing in the file settles it.
-    fn pair_ambiguity(&self) -> Option<Ambiguity> {
-        let (at, guess) = match self.pairs.other.filter(|_| !self.pairs.has_others) {
-            Some(at) => (at, self.first_part.map(|_| Role::Value.name())),
-            None => (
-                self.pairs.first_lock.filter(|_| !self.has_keys)?,
-                Some(Role::Value.name()),
-            ),
-        };
-        Some(Ambiguity {
-            at,
-            section: Section::Fields,
-            name: self.fields.inferred_value_field()?.to_owned(),
-            guess,
-            alternatives: [Role::Pair, Role::Value]
-                .map(Role::name)
-                .into_iter()
-                .filter(|name| Some(*name) != guess)
-                .collect(),
-            problem: "all values are pairs, and it is unclear whether their first elements are keys".to_owned(),
-        })
-    }
-
-    /// Returns how the rows so far were read.
-    fn interpretation(&mut self) -> Interpretation {
-        for (id, at, is_used) in self.outcomes.flags(&self.fields) {
-            match is_used {
-                true => self.fields.use_as(id, Role::Flag),
-                false => self.fields.ignore(at, id, &Edn::Nil, false),
-            }
-        }
-        let mut ambiguities = self.questions.clone();
-        if let (Some((at, field)), Some(other)) = (self.result_as_value, self.result_as_outcome) {
-            let name = self.fields[field].path.clone();
-            ambiguities.push(Ambiguity {
-                at,
-                section: Section::Fields,
-                problem: format!(
-                    "{name:?} is ambiguous: it could be the value that this read returned, but on line {} it is the \
-                     outcome",
-                    other.line
-                ),
-                name,
-                guess: None,
-                alternatives: vec![Role::Outcome.name(), Role::Output.name()],
-            });
-        }
-        ambiguities.extend(self.pair_ambiguity());
-        let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
-        ambiguities.extend(self.fields.possible_keys().filter(is_new));
-        ambiguities.extend(self.functions.ambiguities());
-        ambiguities.extend(self.outcomes.ambiguities(&self.fields));
-        let entries = self.fields.entries().chain(self.functions.entries());
-        Interpretation {
-            entries: entries.chain(self.outcomes.entries(&self.fields)).collect(),
-            ambiguities,
-            is_jepsen: self.fields.is_jepsen(),
-            value_field: self.fields.inferred_value_field().map(str::to_owned),
-            usual_names: self.functions.usual_names(&self.options.mapping),
-        }
-    }
-
     /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
     pub fn allows_direct_rows(&self) -> bool {
-        self.first_part.is_some() && self.pairs.has_others && self.options.mapping.is_empty()
+        self.first_part.is_some()
+            && self.pairs.has_others
+            && self.options.mapping.is_empty()
+            && self.options.merged_files.is_empty()
     }
 
     /// Returns a function that occurred before under this name.
     pub fn known_function(&self, recorded: &[u8]) -> Option<&str> {
-        self.functions.unchanged(recorded)
+        // The values of logs may need to be converted.
+        self.functions
+            .unchanged(recorded)
+            .filter(|function| !LOG_FUNCTIONS.contains(function))
     }
 
     /// Records a row that was read [directly](super::direct).
     pub fn record_direct_row(&mut self, has_key: bool) {
         self.has_keys |= has_key;
-    }
-
-    /// Returns an error if the rows so far cannot be read without a mapping.
-    pub fn require_answers(&mut self) -> Result<(), RowError> {
-        self.interpretation().require_guesses()
-    }
-
-    /// Returns how the file was read, and notes for the user, one sentence each. `logged` has the number of log lines
-    /// between the rows, and the position of the first.
-    pub fn finish(mut self, logged: Option<(usize, Position)>) -> Result<(Interpretation, Vec<String>), RowError> {
-        self.fields.check_spelling(&self.options.mapping)?;
-        let skipped = match (self.skipped, logged) {
-            (Some((rows, first)), Some((lines, other))) => {
-                Some((rows + lines, if first.line < other.line { first } else { other }))
-            }
-            (one, other) => one.or(other),
-        };
-        if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {
-            let mut cells = Cells::default();
-            cells.unknown = std::mem::take(&mut self.first_unknown);
-            let what = "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
-                        \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"";
-            return self.reject(first, &cells, what);
-        }
-        let skipped = skipped.map(|(count, first)| match count {
-            1 => format!("ignored line {}, which is not an operation", first.line),
-            _ => format!(
-                "ignored {count} rows that are not operations, the first on line {}",
-                first.line,
-                count = grouped(count)
-            ),
-        });
-        let interpretation = self.interpretation();
-        interpretation.require_guesses()?;
-        let sums = self.first_returned_sum.map(|Position { line, .. }| {
-            format!("the outputs of add, such as on line {line}, are NOT checked; to check them, use --model")
-        });
-        let notes = skipped
-            .into_iter()
-            .chain(sums)
-            .chain(self.fields.note())
-            .chain(interpretation.notes());
-        let notes = notes.collect();
-        Ok((interpretation, notes))
     }
 }
 

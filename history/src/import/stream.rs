@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
 use super::reading::Metadata;
 use super::{
-    Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, each_event, etcd, text,
+    Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, each_event, etcd,
+    merge, text,
 };
 use crate::event::Event;
 use crate::id::ProcessId;
@@ -53,17 +54,23 @@ impl Stream {
         options: &ReadOptions,
     ) -> Result<Self, ImportError> {
         let (format, whole) = open_decompressed(path, source, &options.mapping)?;
+        if !options.merged_files.is_empty() {
+            return Self::encode(path, format, options, |encoder| {
+                merge::each_event(path, (format, whole), options, encoder)
+            });
+        }
+
         let events = match format {
             Format::JsonLines => Events::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
-                return Self::encode(path, format, |encoder| {
+                return Self::encode(path, format, options, |encoder| {
                     etcd::read(path, whole, &mut |event| encoder.add(&event))?;
                     Ok(Metadata::default())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
-                return Self::encode(path, format, |encoder| {
+                return Self::encode(path, format, options, |encoder| {
                     let metadata = each_event(format, whole, options, encoder);
                     metadata.map_err(|wrong| wrong.at(path))
                 });
@@ -80,7 +87,7 @@ impl Stream {
 
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
     pub fn of_reports(directory: &Path) -> Result<Self, ImportError> {
-        Self::encode(directory, Format::Etcd, |encoder| {
+        Self::encode(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
             etcd::each_of_reports(directory, &mut |event| encoder.add(&event))?;
             Ok(Metadata::default())
         })
@@ -90,6 +97,7 @@ impl Stream {
     fn encode(
         path: &Path,
         format: Format,
+        options: &ReadOptions,
         read: impl FnOnce(&mut Encoder) -> Result<Metadata, ImportError>,
     ) -> Result<Self, ImportError> {
         let failed = |source| ImportError::io(path, source);
@@ -97,12 +105,14 @@ impl Stream {
         let mut metadata = read(&mut encoder)?;
         let (encoded, shape) = encoder.finish().map_err(failed)?;
         let eventual = shape.eventual();
-        metadata.notes.extend(eventual.map(|(name, strict)| {
-            format!(
-                "it has :final? reads, so it is checked as an eventually consistent {name}; to check \
+        metadata
+            .notes
+            .extend(eventual.filter(|_| !options.has_specification).map(|(name, strict)| {
+                format!(
+                    "it has :final? reads, so it is checked as an eventually consistent {name}; to check \
                  linearizability, use --spec {strict}"
-            )
-        }));
+                )
+            }));
         Ok(Self {
             format,
             guess: match format {
@@ -195,6 +205,24 @@ impl Stream {
     /// processes means nothing.
     pub fn has_real_time(&self) -> bool {
         !self.metadata.is_sessions
+    }
+
+    /// Returns true if an operation in the file does not name its client.
+    #[doc(hidden)]
+    pub fn lacks_clients(&self) -> bool {
+        self.metadata.lacks_clients
+    }
+
+    /// Returns true if the order of events omits the order of some operations of one client, which have equal times.
+    #[doc(hidden)]
+    pub fn has_ties(&self) -> bool {
+        self.metadata.has_ties
+    }
+
+    /// Returns the number of operations that began while their client's previous one was still running.
+    #[doc(hidden)]
+    pub fn overlaps(&self) -> usize {
+        self.metadata.overlaps
     }
 
     /// Returns the processes that are not in the file, each with the client of the file that it stands for. A client

@@ -16,9 +16,8 @@ use std::io::{self, BufRead, Read as _};
 use csv::{ByteRecord, ReaderBuilder, Trim};
 
 use super::edn::{Edn, EdnError, Position, Reader};
-use super::interpretation::Interpretation;
 use super::jepsen::RowsError;
-use super::mapping::{Mapping, ReadOptions};
+use super::mapping::Mapping;
 use super::reading::RowError;
 use super::row::{ParsedRow, RowParser};
 use super::text::not_utf8;
@@ -62,16 +61,21 @@ fn role(name: &str, mapping: &Mapping) -> Option<Role> {
     mapping.role(name).or_else(|| Some(meaning_of(name)?.role))
 }
 
-/// Passes on each row. Returns how the rows were read, and notes for the user.
+/// Passes on each row.
 pub(super) fn each_row(
     mut source: impl BufRead,
-    options: &ReadOptions,
+    parser: &mut RowParser<'_>,
     mut each: impl FnMut(ParsedRow),
-) -> Result<(Interpretation, Vec<String>), RowsError> {
-    let mut parser = RowParser::new(options);
+) -> Result<(), RowsError> {
+    let options = parser.options;
     let Some(Header { names, divider, line }) = Header::read(&mut source, &options.mapping).map_err(EdnError::from)?
     else {
-        return Ok(parser.finish(None)?);
+        let what = "expected a header such as client,operation,key,value,start,end".to_owned();
+        return Err(RowError {
+            at: Position { line: 1, column: 1 },
+            what,
+        }
+        .into());
     };
     let mut reader = ReaderBuilder::new()
         .delimiter(divider)
@@ -128,7 +132,8 @@ pub(super) fn each_row(
         );
         each(parser.parse(at, row)?);
     }
-    Ok(parser.finish(logged)?)
+    parser.skip_lines(logged);
+    Ok(())
 }
 
 /// The header of a table.

@@ -17,6 +17,8 @@ pub(super) enum Role {
     Result,
     /// The expected value of a compare-and-set.
     Expected,
+    /// The offset that a `send` returned, or that a `poll` requested.
+    Offset,
     Index,
     Node,
     /// A key and a value together, as in Jepsen's independent tests.
@@ -38,7 +40,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -47,6 +49,7 @@ impl Role {
         Self::Output,
         Self::Result,
         Self::Expected,
+        Self::Offset,
         Self::Index,
         Self::Node,
         Self::Pair,
@@ -72,6 +75,7 @@ impl Role {
             Self::Output => "output",
             Self::Result => "result",
             Self::Expected => "expected",
+            Self::Offset => "offset",
             Self::Index => "index",
             Self::Node => "node",
             Self::Pair => "pair",

@@ -53,6 +53,12 @@ pub(in super::super) struct Clients {
     pub named: Vec<(u32, Box<str>)>,
     /// Numbers under which clients of the file continued, each with the client's own number.
     pub origins: BTreeMap<u32, u32>,
+    /// Numbers that continue a session, each with the number under which that session began.
+    pub sessions: BTreeMap<u32, u32>,
+    /// True if two operations of a session overlap in the order of events, because of equal times.
+    pub has_ties: bool,
+    /// Number of operations that began while their client's previous one was still running.
+    pub overlaps: usize,
 }
 
 impl Clients {
@@ -70,6 +76,14 @@ impl Clients {
         number
     }
 
+    /// Like [`next_for`](Self::next_for), for operations that follow those of `client` in its session.
+    pub fn next_in_session(&mut self, client: u32) -> u32 {
+        let number = self.next_for(client);
+        let session = self.sessions.get(&client).copied().unwrap_or(client);
+        self.sessions.insert(number, session);
+        number
+    }
+
     /// Returns a note that gives the numbers of named clients.
     pub(super) fn note(&self) -> Option<String> {
         const SHOWN_MAX: usize = 10;
@@ -77,7 +91,7 @@ impl Clients {
             .named
             .iter()
             .take(SHOWN_MAX)
-            .map(|(number, name)| format!("client {number} is {name}"))
+            .map(|(number, name)| format!("client {number} is {}", name.escape_debug()))
             .collect();
         let more = match self.named.len().saturating_sub(SHOWN_MAX) {
             0 => String::new(),
@@ -95,6 +109,8 @@ pub(super) fn assign_numbers(rows: &mut Rows) -> Clients {
     });
     let mut clients = Clients {
         free: numbers.max().map_or(0, |last| last.saturating_add(1)),
+        has_ties: !rows.sessions.is_empty(),
+        sessions: rows.sessions.clone(),
         ..Clients::default()
     };
     // Processes with names: true for those that acted like a client, and their numbers.

@@ -34,10 +34,11 @@ pub(super) mod packed;
 mod rows;
 mod signatures;
 mod values;
+mod whole;
 
 pub use clients::Who;
-pub(crate) use values::named;
 pub use values::value_of;
+pub(crate) use values::{LOG_FUNCTIONS, named};
 
 pub(super) use clients::Clients;
 pub(super) use keys::has_key;
@@ -148,6 +149,12 @@ pub(super) struct Metadata {
     pub origins: BTreeMap<u32, u32>,
     /// True if the file only records the order within each session.
     pub is_sessions: bool,
+    /// True if an operation does not name its client.
+    pub lacks_clients: bool,
+    /// See [`Clients::has_ties`].
+    pub has_ties: bool,
+    /// See [`Clients::overlaps`].
+    pub overlaps: usize,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
     pub interpretation: Option<Interpretation>,
 }
@@ -160,6 +167,7 @@ pub(super) fn each_event(
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut clients = clients::assign_numbers(&mut rows);
+    metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
     order::sort(&mut rows, &mut clients)?;
     let label = options.has_labels.then(|| operations::label(&rows, metadata)).flatten();
     let cut = operations::add_invocations(&mut rows, &mut clients, options.is_for_model)?;
@@ -198,6 +206,8 @@ pub(super) fn each_event(
     metadata
         .notes
         .extend(note.into_iter().chain(keys.note()).chain(clients.note()));
+    metadata.has_ties = clients.has_ties;
+    metadata.overlaps = clients.overlaps;
     metadata.origins = clients.origins;
     Ok(())
 }

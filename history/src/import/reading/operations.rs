@@ -11,19 +11,23 @@
 //!
 //! Completions alone are an excerpt too if their `:index` begins later than a first completion can.
 //!
-//! An indeterminate operation may still be running, so its client continues as another process.
+//! An indeterminate operation may still be running, so its client continues its session as another process.
 
 use std::collections::BTreeMap;
 
+use super::super::clock::Clock;
 use super::clients::Clients;
 use super::keys::Keys;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::Signatures;
 use super::values::{OpenOperation, empty_as_nil, input, invocation_value, is_transaction, output};
-use super::{EventSink, Metadata, Row, RowError, Who, faults, row_error};
+use super::{EventSink, Metadata, Row, RowError, Who, faults, row_error, with_transaction};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, ended};
+use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
+use crate::operation::SESSION_FIELD;
 use crate::time::{Label, untimed};
+use crate::value::Value;
 
 /// The number of clients that a history is assumed to have had, even if fewer appear in it.
 const CLIENTS_USUAL: usize = 10;
@@ -119,7 +123,8 @@ pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
         // only numbers that would last a second are taken for nanoseconds.
         let is_jepsen = metadata.interpretation.as_ref().is_none_or(|read| read.is_jepsen);
         let limit = if is_jepsen { 1_000_000 } else { 1_000_000_000 };
-        return (earliest >= 0 && latest < limit && rows.of_clients().all(|head| head.is_bare)).then_some(Label::Time);
+        return (earliest >= 0 && latest < limit && rows.of_clients().all(|head| head.clock == Clock::Bare))
+            .then_some(Label::Time);
     }
     let lines = || rows.heads.iter().map(|head| rows.line(head));
     let distinct = 1 + lines().zip(lines().skip(1)).filter(|(line, next)| line != next).count();
@@ -184,14 +189,33 @@ pub(super) fn read(
         pairing.row(row, &mut events)?;
         for event in events.drain(..) {
             pairing.seq.0 += 1;
-            let put = match transaction {
-                Some(value) => each.put_transaction(event, value, at),
-                None => each.put(event, at),
+            let session = match &event {
+                Event::Invoke(invocation) => pairing.clients.sessions.get(&invocation.process.0),
+                _ => None,
+            };
+            let put = match (transaction, session) {
+                (Some(value), None) => each.put_transaction(event, value, at),
+                (Some(value), Some(session)) => each.put(in_session(with_transaction(event, value), *session), at),
+                (None, Some(session)) => each.put(in_session(event, *session), at),
+                (None, None) => each.put(event, at),
             };
             put.map_err(|what| RowError { at, what })?;
         }
     }
     Ok(())
+}
+
+/// Marks an invocation as continuing the session of another process.
+fn in_session(mut event: Event, session: u32) -> Event {
+    if let Event::Invoke(Invocation { input, .. }) = &mut event {
+        if input.is_null() {
+            *input = Value::Map(Fields::new());
+        }
+        if let Value::Map(fields) = input {
+            fields.insert(SESSION_FIELD, Value::Int(session.into()));
+        }
+    }
+    event
 }
 
 /// State of pairing rows.
@@ -292,7 +316,7 @@ impl Processes {
     pub fn begin(&mut self, client: u32, clients: &mut Clients) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         if std::mem::take(is_over) {
-            *process = clients.next_for(client);
+            *process = clients.next_in_session(client);
         }
         ProcessId(*process)
     }

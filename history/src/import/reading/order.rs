@@ -5,7 +5,7 @@
 //!    when another one ends overlaps with it: clocks are coarse, and an order that was not observed is never assumed.
 //! 3. Otherwise as in the file.
 //!
-//! Rows that are whole operations are ordered by their times only.
+//! Rows that are whole operations are ordered by their times only ([`whole`]), and so are those of several files.
 //!
 //! An index and a time are not taken at the same instant, so they may contradict each other a little. Then one
 //! operation precedes another only if both say so. If they contradict each other more, one of them is not an order of
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::clients::Clients;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{RowError, row_error};
+use super::{RowError, row_error, whole};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
@@ -34,10 +34,15 @@ pub(in super::super) struct TimedRow<'a> {
 /// Sorts the rows.
 pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowError> {
     rows.unify_time_units();
+    require_shared_clock(rows)?;
     if rows.is_whole {
-        whole(rows, clients);
+        return whole::sort(rows, clients);
+    }
+    if !rows.file_starts.is_empty() {
+        by_time(rows, clients);
         return Ok(());
     }
+
     let count = rows.of_clients().count();
     let mut indices: Vec<i64> = rows.of_clients().map_while(RowHeader::index).collect();
     let is_distinct = |indices: &[i64]| indices.is_sorted_by(|before, after| before < after);
@@ -86,36 +91,40 @@ fn arrange(rows: &mut Rows, order: Option<Vec<u32>>) {
     rows.heads = order.iter().map(|position| rows.heads[*position as usize]).collect();
 }
 
-/// Sorts rows of whole operations, each with its completion behind its invocation if it has one. Concurrent operations
-/// of one client, and operations without a client, are assigned to new clients.
-fn whole(rows: &mut Rows, clients: &mut Clients) {
-    let mut operations: Vec<usize> = (0..rows.heads.len())
-        .filter(|position| rows.heads[*position].ending.is_none() && rows.heads[*position].who != ProcessKey::Nemesis)
-        .collect();
-    operations.sort_by_key(|position| rows.heads[*position].time_ns());
-    // The current number of each client, and the time until which it is busy; none forever.
-    let mut busy: BTreeMap<ProcessKey, (ProcessKey, Option<i64>)> = BTreeMap::new();
-    for begin in operations {
-        let RowHeader { who: client, .. } = rows.heads[begin];
-        let begun = rows.heads[begin].time_ns();
-        let is_end = |head: &&RowHeader| head.ending.is_some() && head.who != ProcessKey::Nemesis;
-        let end = rows.heads.get(begin + 1).filter(is_end);
-        let (until, is_over) = (end.and_then(RowHeader::time_ns), end.is_some());
-        let who = match busy.get(&client).filter(|_| client != ProcessKey::Anonymous) {
-            Some((who, Some(until))) if Some(*until) < begun => *who,
-            None if client != ProcessKey::Anonymous => client,
-            _ => ProcessKey::Number(match client {
-                ProcessKey::Number(number) => clients.next_for(number),
-                _ => clients.next(),
-            }),
+/// Returns an error if merged files lack times, or if their times obviously come from different clocks.
+fn require_shared_clock(rows: &Rows) -> Result<(), RowError> {
+    /// The same date in two units differs by a factor of about a thousand.
+    const RATIO_MAX: i128 = 500;
+    /// The longest plausible pause before a file, as a multiple of the time that the file covers.
+    const PAUSE_MAX: i128 = 10_000;
+    /// The smallest number that looks like a date.
+    const DATE_MIN: i128 = 1_000_000_000;
+
+    let ends = rows.file_starts.iter().skip(1).copied().chain([rows.heads.len()]);
+    let mut spans = Vec::new();
+    for (start, end) in rows.file_starts.iter().zip(ends) {
+        let heads = || {
+            rows.heads[*start..end]
+                .iter()
+                .filter(|head| head.who != ProcessKey::Nemesis)
         };
-        busy.insert(client, (who, until));
-        rows.heads[begin].who = who;
-        if is_over {
-            rows.heads[begin + 1].who = who;
+        if let Some(head) = heads().find(|head| head.time_ns().is_none()) {
+            let what = "this row has no time: to merge files, give every row a time from one shared clock";
+            return row_error(rows.row(head).at, what);
+        }
+        let times = || heads().filter_map(RowHeader::time_ns).map(i128::from);
+        spans.extend(heads().next().zip(times().min().zip(times().max())));
+    }
+
+    let earliest_end = spans.iter().map(|(_, (_, last))| *last).min().unwrap_or(0);
+    for (head, (first, last)) in spans {
+        if first >= DATE_MIN && first > RATIO_MAX * earliest_end && first > PAUSE_MAX * (last - first) {
+            let what = "the times in this file are far from those in another: to merge files, take all times from one \
+                        shared clock, in one unit";
+            return row_error(rows.row(head).at, what);
         }
     }
-    rows.heads.sort_by_key(|head| (head.time_ns(), head.ending.is_some()));
+    Ok(())
 }
 
 /// Moves an invocation before the completions that came later by `:time`, though earlier by `:index`.
@@ -224,7 +233,7 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
 }
 
 /// Returns the order of rows with times, and the client of each. A client that begins an operation at the time at which
-/// it ended another one counts as two clients, since both may be in either order with other operations of that time.
+/// it ended another one continues as another process, since both may be in either order with other operations of that time.
 pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
     let mut by_time: Vec<u32> = (0..marks.len() as u32).collect();
     by_time.sort_by_key(|position| marks[*position as usize].time_ns);
@@ -262,7 +271,11 @@ pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> 
             }
         }
     }
-    drop(of_clients);
+    // Only if a client's rows are sorted by time does the file give the order of those with the same time.
+    of_clients.retain(|_, positions| !positions.is_sorted());
+    let unsorted_clients = of_clients;
+    let mut last_starts: BTreeMap<u32, i64> = BTreeMap::new();
+
     let mut order: Vec<u32> = (0..marks.len() as u32).collect();
     order.sort_by_key(|position| {
         let mark = &marks[*position as usize];
@@ -278,9 +291,14 @@ pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> 
             is_over[at] = true;
             continue;
         }
+        let starts_later = last_starts.insert(mark.client, mark.time_ns) < Some(mark.time_ns);
         let who = match busy.get(&mark.client) {
-            Some((_, end)) if *end != u32::MAX && !is_over[*end as usize] => match mark.client {
+            Some((who, end)) if *end != u32::MAX && !is_over[*end as usize] => match mark.client {
                 u32::MAX => clients.next(),
+                client if starts_later || !unsorted_clients.contains_key(&client) => {
+                    clients.has_ties = true;
+                    clients.next_in_session(*who)
+                }
                 client => clients.next_for(client),
             },
             Some((who, _)) => *who,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::clock::{Clock, of_decimal};
+use super::super::clock::{Clock, Moment};
 use super::super::direct::DirectRow;
 use super::super::edn::{Edn, Position};
 use super::super::row::ParsedRow;
@@ -28,7 +28,11 @@ pub(in super::super) struct Rows {
     names: Interner,
     /// True if rows are whole operations, ordered by their times only.
     pub(super) is_whole: bool,
-    /// True if a time has decimals, and so counts seconds.
+    /// If several files are merged, the index of each one's first row, until the rows are sorted.
+    pub(super) file_starts: Vec<usize>,
+    /// The processes that the file says continue the session of another.
+    pub(super) sessions: BTreeMap<u32, u32>,
+    /// True if a time has decimals.
     has_decimals: bool,
 }
 
@@ -41,8 +45,7 @@ pub(super) struct RowHeader {
     /// Offset of the packed data.
     rest: usize,
     function: u32,
-    /// True if the time is a whole number of an unknown unit.
-    pub is_bare: bool,
+    pub clock: Clock,
     pub ending: Option<Ending>,
     pub pair: PairEvidence,
     /// True if it has a key in a member of its own.
@@ -116,10 +119,15 @@ impl Rows {
         self.is_whole |= parsed.is_whole;
         for (row, clock) in parsed.rows {
             let mut head = self.pack(&row);
-            head.is_bare = clock == Clock::Bare;
+            head.clock = clock;
+            if let (ProcessKey::Number(process), Some(session)) = (head.who, parsed.session)
+                && self.file_starts.is_empty()
+            {
+                self.sessions.insert(process, session);
+            }
             head.is_final = parsed.is_final;
             head.has_one_value = parsed.has_one_value;
-            self.has_decimals |= clock == Clock::Decimal;
+            self.has_decimals |= matches!(clock, Clock::Decimal(_));
             self.heads.push(head);
         }
     }
@@ -142,7 +150,7 @@ impl Rows {
             time_ns: row.time.unwrap_or(NONE),
             rest,
             function: self.functions.number(function),
-            is_bare: row.time.is_some(),
+            clock: Clock::Bare,
             ending: row.ending,
             pair,
             has_key: false,
@@ -157,13 +165,41 @@ impl Rows {
         pair == PairEvidence::Certain || !row.steps.is_empty()
     }
 
-    /// Converts whole numbers to the unit of the decimal numbers beside them.
+    /// Gives all times without a unit the same one, if any has decimals.
     pub(super) fn unify_time_units(&mut self) {
-        if self.has_decimals {
-            for head in self.heads.iter_mut().filter(|head| head.is_bare) {
-                head.set_time_ns(head.time_ns().map(|time| of_decimal(time as f64)));
-                head.is_bare = false;
-            }
+        if !self.has_decimals {
+            return;
+        }
+
+        let moment = |head: &RowHeader| head.time_ns().map(|ns| Moment { ns, clock: head.clock });
+        let scale = self.heads.iter().filter_map(|head| moment(head)?.scale()).min();
+        for head in &mut self.heads {
+            head.set_time_ns(moment(head).map(|moment| moment.rescaled(scale.unwrap_or(0))));
+            head.clock = Clock::WithUnit;
+        }
+    }
+
+    /// Starts one of several files.
+    pub fn start_file(&mut self) {
+        self.file_starts.push(self.heads.len());
+    }
+
+    /// Names the clients of the current file after it, since another file may use the same names for other clients.
+    pub fn end_file(&mut self, file: &str) {
+        let start = self.file_starts.last().copied().unwrap_or(0);
+        let mut renamed = BTreeMap::new();
+        for head in self.heads[start..]
+            .iter_mut()
+            .filter(|head| head.who != ProcessKey::Nemesis)
+        {
+            head.who = *renamed.entry(head.who).or_insert_with(|| {
+                let name = match head.who {
+                    ProcessKey::Number(number) => format!("{number} in {file}"),
+                    ProcessKey::Name(name) => format!("{} in {file}", self.names.texts[name as usize]),
+                    ProcessKey::Anonymous | ProcessKey::Nemesis => file.to_owned(),
+                };
+                ProcessKey::Name(self.names.number(&name))
+            });
         }
     }
 
@@ -189,7 +225,7 @@ impl Rows {
             time_ns: row.time_ns.unwrap_or(NONE),
             rest: begin,
             function: self.functions.number(&row.function),
-            is_bare: false,
+            clock: Clock::WithUnit,
             ending: row.ending,
             pair: PairEvidence::of(row),
             has_key: row.key.is_some(),

@@ -29,6 +29,9 @@ pub(in super::super) const WRITES: [&str; 11] = [
     "broadcast",
 ];
 
+/// Functions of logs that have messages or offsets.
+pub(crate) const LOG_FUNCTIONS: [&str; 5] = ["send", "poll", "consume", "commit_offsets", "list_committed_offsets"];
+
 /// Functions that need a value.
 const NEED_INPUT: [&str; 8] = [
     "write",
@@ -169,6 +172,14 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
         }
         // The expected result of a read is not sent to the store.
         "read" | "get" | "dequeue" | "generate" if !is_transaction(&row.value) => {}
+        function
+            if let Edn::Map(arguments) = &row.value
+                && LOG_FUNCTIONS.contains(&function) =>
+        {
+            for (name, value) in arguments {
+                fields.insert(name_of(name), value_of(value));
+            }
+        }
         _ if row.value == Edn::Nil => {}
         _ => {
             fields.insert("value", value_of(&row.value));

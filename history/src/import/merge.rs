@@ -1,0 +1,91 @@
+//! Reads several files as one history. They share a clock and a mapping, but each has its own clients.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+use super::edn::Position;
+use super::jepsen::RowsError;
+use super::reading::{self, EventSink, Metadata, RowError, Rows};
+use super::row::RowParser;
+use super::stream::open_decompressed;
+use super::{Format, HEAD_BYTES, ImportError, ReadOptions, read_rows, text};
+
+/// Number of bits of [`Position::column`] that hold the column. The released struct cannot gain a field, so the higher
+/// bits hold the index of the file, which is 0 unless files are merged.
+const COLUMN_BITS: u32 = usize::BITS / 8 * 5;
+
+impl Position {
+    /// Returns this position in the file with this index.
+    pub(super) fn in_file(self, file: usize) -> Self {
+        Self {
+            column: self.column | file << COLUMN_BITS,
+            ..self
+        }
+    }
+}
+
+impl ReadOptions {
+    /// Returns the file that a position refers to, and the position within it. `first` is the file that was opened.
+    pub fn locate<'a>(&'a self, first: &'a Path, at: Position) -> (&'a Path, Position) {
+        let index = (at.column >> COLUMN_BITS).checked_sub(1);
+        match index.and_then(|index| self.merged_files.get(index)) {
+            Some(path) => (
+                path,
+                Position {
+                    column: at.column % (1 << COLUMN_BITS),
+                    ..at
+                },
+            ),
+            None => (first, at),
+        }
+    }
+}
+
+/// Passes on the events of the file `first`, which is `opened` already, and of those that are merged with it.
+pub(super) fn each_event(
+    first: &Path,
+    opened: (Format, text::Source),
+    options: &ReadOptions,
+    each: &mut dyn EventSink,
+) -> Result<Metadata, ImportError> {
+    let others = options.merged_files.iter().map(|path| {
+        let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
+        Ok::<_, ImportError>((path.as_path(), open_decompressed(path, file, &options.mapping)?))
+    });
+    let located = |first, RowError { at, what }| {
+        let (path, at) = options.locate(first, at);
+        RowsError::from(RowError { at, what }).at(path)
+    };
+
+    let mut rows = Rows::default();
+    let mut parser = RowParser::new(options);
+    for (index, file) in [Ok((first, opened))].into_iter().chain(others).enumerate() {
+        let (path, (format, source)) = file?;
+        if !matches!(format, Format::Edn | Format::Json | Format::Table) {
+            return Err(ImportError::Unreadable {
+                path: path.to_owned(),
+                what: "this format has no clock that files could share; merge tables, or operations in JSON or EDN"
+                    .to_owned(),
+            });
+        }
+
+        parser.start_file(index);
+        rows.start_file();
+        let source = BufReader::with_capacity(HEAD_BYTES, source);
+        read_rows(format, source, &mut parser, &mut rows).map_err(|error| match error {
+            RowsError::Row(error) => located(path, error),
+            other => other.at(path),
+        })?;
+        rows.end_file(&path.display().to_string());
+    }
+
+    let (interpretation, notes) = parser.finish().map_err(|error| located(first, error))?;
+    let mut metadata = Metadata {
+        notes,
+        interpretation: Some(interpretation),
+        ..Metadata::default()
+    };
+    reading::each_event(rows, options, &mut metadata, each).map_err(|error| located(first, error))?;
+    Ok(metadata)
+}

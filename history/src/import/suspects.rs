@@ -1,0 +1,115 @@
+//! Ignored fields that may hold the outcome of an operation.
+//!
+//! If such an operation is part of a counterexample, the fault may be the importer's and not the store's.
+
+use std::collections::BTreeMap;
+
+use super::edn::{Edn, Position};
+use super::fields::{Cells, FieldId, FieldTable, is_zero};
+use super::interpretation::Ambiguity;
+use super::mapping::Section;
+use super::outcome::{Meaning, contains_any, doubt_in, is_harmless, is_not_found, known_word};
+use super::reading::{Row, word};
+use super::vocabulary::{Role, normalized};
+use crate::event::Ending;
+
+/// Parts of the names of fields that hold outcomes.
+const OUTCOME_NAMES: &str = "err fail fault exception problem cause status outcome result code http";
+
+/// Parts of error messages that are rare in other text.
+const ERROR_WORDS: &str = "error fail exception unavailable unreachable refused reject abort cancel denied dropped";
+
+/// An ignored field, and the rows in which it may say that the operation had another outcome.
+#[derive(Clone, Debug)]
+pub(super) struct SuspectField {
+    pub question: Ambiguity,
+    pub rows: Vec<Position>,
+}
+
+/// The values of one field in the completions of one function.
+#[derive(Debug, Default)]
+struct FieldRows {
+    /// The rows whose value looks like an error.
+    errors: Vec<Position>,
+    /// The rows with any other text. They are suspect only if the field is sometimes empty or reports success.
+    texts: Vec<Position>,
+}
+
+/// The completions of one function.
+#[derive(Debug, Default)]
+struct FunctionRows {
+    succeeded: usize,
+    fields: BTreeMap<FieldId, FieldRows>,
+}
+
+/// Collects the suspect values of a file.
+#[derive(Debug, Default)]
+pub(super) struct SuspectTable(BTreeMap<&'static str, FunctionRows>);
+
+impl SuspectTable {
+    /// Examines the ignored fields of a completion. `function` is its usual name.
+    pub fn record(&mut self, row: &Row, function: &'static str, cells: &Cells, fields: &FieldTable) {
+        let is_ok = match row.ending {
+            None | Some(Ending::Info) => return,
+            Some(ending) => ending == Ending::Ok,
+        };
+        let of_function = self.0.entry(function).or_default();
+        of_function.succeeded += usize::from(is_ok);
+
+        for (index, (id, value)) in cells.unknown.iter().chain(&cells.remarks).enumerate() {
+            let name = &fields[*id].normalized;
+            let has_outcome_name = name == "rc" || contains_any(OUTCOME_NAMES, name);
+            let is_set_flag = *value == Edn::Int(1) && doubt_in(name).is_some();
+            let is_text = matches!(value, Edn::Text(_) | Edn::Keyword(_));
+            if !(is_text || has_outcome_name || is_set_flag)
+                || is_zero(value)
+                || is_harmless(value)
+                || fields[*id].is_stated
+            {
+                continue;
+            }
+
+            let text = normalized(&word(value));
+            let is_error = || {
+                has_outcome_name
+                    || contains_any(ERROR_WORDS, &text)
+                    || is_not_found(value)
+                    || known_word(value) == Some(Meaning::Info)
+            };
+            let rows = of_function.fields.entry(*id).or_default();
+            if is_set_flag || doubt_in(&text).is_some() || is_ok && is_error() {
+                rows.errors.push(row.at);
+            } else if is_ok && index < cells.unknown.len() {
+                rows.texts.push(row.at);
+            }
+        }
+    }
+
+    /// Returns the fields that have suspect values.
+    pub fn fields(&self, fields: &FieldTable) -> Vec<SuspectField> {
+        let mut by_field: BTreeMap<FieldId, Vec<Position>> = BTreeMap::new();
+        for of_function in self.0.values() {
+            for (id, FieldRows { errors, texts }) in &of_function.fields {
+                let rows = by_field.entry(*id).or_default();
+                rows.extend(errors);
+                if errors.len() + texts.len() < of_function.succeeded {
+                    rows.extend(texts);
+                }
+            }
+        }
+
+        let suspects = by_field.into_iter().filter_map(|(id, rows)| {
+            let name = &fields[id].path;
+            let question = Ambiguity {
+                at: *rows.first()?,
+                section: Section::Fields,
+                name: name.clone(),
+                guess: None,
+                alternatives: [Role::Error, Role::Outcome, Role::Ignore].map(Role::name).to_vec(),
+                problem: format!("the ignored field {name:?} may be the outcome of this operation"),
+            };
+            Some(SuspectField { question, rows })
+        });
+        suspects.collect()
+    }
+}
