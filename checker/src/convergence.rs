@@ -5,29 +5,33 @@
 use tribunal_history::Event;
 use tribunal_history::operation::pair;
 
-use crate::eventual::{self, Counter, Register, Replicated as _, Set};
 use crate::invariants::{Invariant as _, TotalQueue};
+use crate::maelstrom::{self, Counter, Eventual, Guarantee as _, Register, Set};
 
 /// The name of eventual consistency in flags and files, which is also the id of its property.
-pub const EVENTUAL: &str = eventual::PROPERTY.0;
+pub const EVENTUAL: &str = maelstrom::EVENTUAL.0;
 
 /// A one-line summary of eventual consistency.
 pub const SUMMARY: &str = "sets, counters and registers: reads may be stale, but replicas converge and lose nothing";
 
+const COUNTER: &str = Eventual::<Counter>::NAME;
+const REGISTER: &str = Eventual::<Register>::NAME;
+const SET: &str = Eventual::<Set>::NAME;
+
 /// Returns the specification that checks the objects of another one for eventual consistency, if there is one.
 pub fn eventual_specification(specification: &str) -> Option<&'static str> {
-    let mut names = [Set::NAME, Counter::NAME, Register::NAME].into_iter();
+    let mut names = [SET, COUNTER, REGISTER].into_iter();
     names.find(|name| name.strip_prefix("eventual-") == Some(specification))
 }
 
 /// Returns true for the specifications of eventual consistency.
 pub fn is_eventual(specification: &str) -> bool {
-    [Set::NAME, Counter::NAME, Register::NAME].contains(&specification)
+    [SET, COUNTER, REGISTER].contains(&specification)
 }
 
 /// Returns true if a run must give the store time before the final reads of this specification.
 pub fn applies_to(specification: &str) -> bool {
-    is_eventual(specification) || specification == TotalQueue::NAME
+    crate::durability::is_part_of(specification)
 }
 
 /// Returns the number of keys that have not converged, or of values that a drain would now find to be lost. It is 0 for
@@ -35,9 +39,9 @@ pub fn applies_to(specification: &str) -> bool {
 pub fn missing(specification: &str, events: &[Event]) -> usize {
     let Ok(operations) = pair(events) else { return 0 };
     match specification {
-        Set::NAME => eventual::unsettled_keys::<Set>(&operations),
-        Counter::NAME => eventual::unsettled_keys::<Counter>(&operations),
-        Register::NAME => eventual::unsettled_keys::<Register>(&operations),
+        SET => maelstrom::unsettled_keys::<Set>(&operations),
+        COUNTER => maelstrom::unsettled_keys::<Counter>(&operations),
+        REGISTER => maelstrom::unsettled_keys::<Register>(&operations),
         TotalQueue::NAME => TotalQueue::missing(operations),
         _ => 0,
     }

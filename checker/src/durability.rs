@@ -96,7 +96,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
 
 /// Returns true if finding lost writes is the purpose of the specification itself, so that it needs no rule here.
 pub fn is_part_of(specification: &str) -> bool {
-    crate::convergence::applies_to(specification)
+    specification.starts_with("eventual-") || specification == "total-queue"
 }
 
 /// Returns true if [`check`] would fail on these operations, which may differ from those in `events`.

@@ -90,7 +90,6 @@ mod counters;
 #[doc(hidden)]
 pub mod durability;
 mod entries;
-mod eventual;
 #[doc(hidden)]
 pub mod explain;
 mod faults;

@@ -46,15 +46,10 @@ pub(crate) fn check_paired(
             ObjectDecisions::new(&read(reader, operations)?, observes, decide, clock.clone())
         }
     };
-    Ok(explained(
-        reader,
-        events,
-        operations,
-        options,
-        &checked,
-        &clock,
-        &minimise_erased,
-    ))
+
+    let mut verdict = explained(reader, events, operations, options, &checked, &clock, &minimise_erased);
+    weaker::ties::check(reader, events, operations, &clock, &mut verdict)?;
+    Ok(verdict)
 }
 
 /// Shrinks the operations on one object that is not linearizable, within a number of steps and a time limit.

@@ -7,9 +7,10 @@ use tribunal_history::Event;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
-use crate::eventual::{self, Replicated};
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
-use crate::maelstrom::{self, Broadcast, DurableLog, Echo, GCounter, GSet, Guarantee, Kafka, Listing, PnCounter};
+use crate::maelstrom::{
+    self, Broadcast, DurableLog, Echo, Eventual, GCounter, GSet, Guarantee, Kafka, Listing, PnCounter,
+};
 use crate::objects::check_by;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
@@ -88,13 +89,6 @@ const fn guarantee<G: Guarantee>() -> Specification {
     }
 }
 
-const fn eventually<R: Replicated>() -> Specification {
-    Specification {
-        property: Some(eventual::PROPERTY),
-        ..offline(R::NAME, R::SUMMARY, Invariant, eventual::check::<R>)
-    }
-}
-
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
 static ALL: &[Specification] = &[
     Specification {
@@ -126,9 +120,9 @@ static ALL: &[Specification] = &[
             requests::check,
         )
     },
-    eventually::<eventual::Counter>(),
-    eventually::<eventual::Register>(),
-    eventually::<eventual::Set>(),
+    guarantee::<Eventual<maelstrom::Counter>>(),
+    guarantee::<Eventual<maelstrom::Register>>(),
+    guarantee::<Eventual<maelstrom::Set>>(),
     Specification {
         follow: Some(online::fifo),
         ..specification::<FifoQueue>()

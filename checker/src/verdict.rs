@@ -89,6 +89,19 @@ impl HistoryVerdict {
         ConsistencyModel::named(&self.engine).unwrap_or(self.consistency.into())
     }
 
+    /// Returns the part of a passing history that could not be checked, if there is one.
+    #[doc(hidden)]
+    pub fn gap(&self) -> Option<&str> {
+        let (_, gap) = self.detail.split_once(GAP).filter(|_| self.outcome == Outcome::Pass)?;
+        Some(gap)
+    }
+
+    /// Records a part of the history that could not be checked.
+    #[doc(hidden)]
+    pub fn add_gap(&mut self, gap: &str) {
+        self.detail = with_gap(&self.detail, gap);
+    }
+
     /// Makes this the verdict on `model`, if that is not basic.
     pub(crate) fn under(mut self, model: ConsistencyModel) -> Self {
         if model.basic().is_none() {
@@ -213,6 +226,14 @@ pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options
             known: known.iter().map(|model| model.name()).join(", "),
         }),
     }
+}
+
+/// Introduces a gap at the end of a verdict's detail. The released struct cannot gain a field for it.
+const GAP: &str = "; not checked: ";
+
+/// Returns a detail that names a part of the history that could not be checked.
+pub(crate) fn with_gap(detail: &str, gap: &str) -> String {
+    format!("{detail}{GAP}{gap}")
 }
 
 /// The reason why a history of objects proves nothing.

@@ -11,13 +11,14 @@ fn json(text: &str) -> Value {
 }
 
 /// Builds a history from lines of `PROCESS FUNCTION INPUT OUTPUT`, where the output may be `info` or `fail`. A line
-/// `--` starts the final reads.
+/// `--` starts the final reads, and `heal` ends the faults.
 pub(crate) fn history(lines: &str) -> Vec<Event> {
     let mut history = History::default();
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let [process, function, input, output] = line.split(' ').collect::<Vec<_>>()[..] else {
             let seq = Seq(history.events.len() as u64);
-            let (time_ns, phase) = (seq.0 * 1_000_000, Phase::FinalReads);
+            let time_ns = seq.0 * 1_000_000;
+            let phase = if line == "heal" { Phase::Heal } else { Phase::FinalReads };
             history.events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
             continue;
         };

@@ -41,13 +41,17 @@ fn a_set_may_be_stale_but_must_converge_on_all_acknowledged_elements() {
             ("--; 0 read null [2]; 1 read null [2]", Some(LostWrite)),
             ("1 read null [3]; --; 0 read null [1]", Some(FailedTookEffect)),
             ("1 read null [9]; --; 0 read null [1]", Some(PhantomValue)),
-            // A single stale read is allowed once the same nodes have agreed.
+            // A single stale read is allowed only once a run has seen the same nodes agree.
             (
                 "0 read null [1]; 1 read null [1]; --; 0 read null [1]; 1 read null []",
+                Some(MembersDiffer),
+            ),
+            (
+                "heal; 0 read null [1]; 1 read null [1]; --; 0 read null [1]; 1 read null []",
                 None,
             ),
             (
-                "0 read null [1]; --; 0 read null [1]; 1 read null []",
+                "heal; 0 read null [1]; --; 0 read null [1]; 1 read null []",
                 Some(MembersDiffer),
             ),
         ],

@@ -275,6 +275,21 @@ fn has_versions(ops: &[Op], model: Consistency) -> bool {
             for other in &of_key[at + 1..] {
                 let is_in = happened.iter().any(|op| std::ptr::eq(*op, *other));
                 if one.process == other.process && is_in {
+                    // A client that reads its own write has not written again in between.
+                    let is_read_later = |made| {
+                        of_key
+                            .iter()
+                            .skip_while(|op| !std::ptr::eq(**op, *other))
+                            .skip(1)
+                            .any(|op| {
+                                op.process == one.process
+                                    && op.observed == made
+                                    && happened.iter().any(|done| std::ptr::eq(*done, *op))
+                            })
+                    };
+                    if model == ReadYourWrites && other.is_certain && is_read_later(one.made) {
+                        older.extend(one.made.zip(other.made));
+                    }
                     older.extend(match model {
                         MonotonicReads => one.observed.zip(other.observed),
                         ReadYourWrites => one.made.zip(other.observed),

@@ -47,6 +47,8 @@ pub(crate) struct InvariantResults<'a> {
     pub holds: Vec<String>,
     /// The reason why the history cannot show a violation, if there is one.
     pub untested: Option<&'static str>,
+    /// The number of values whose loss an indeterminate operation may hide.
+    pub hidden: usize,
     key: Option<&'a str>,
     /// All operations of the history, in order of their invocations.
     operations: &'a [Operation],
@@ -87,6 +89,10 @@ pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result
         0 if found.holds.is_empty() => {}
         0 => verdict.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
         count => verdict.conclude(Outcome::Fail, &plural(count, "violation")),
+    }
+    if found.hidden > 0 && verdict.outcome == Outcome::Pass {
+        let values = plural(found.hidden, "value");
+        verdict.add_gap(&format!("{values} may have been taken by dequeues that timed out"));
     }
     Ok(verdict)
 }

@@ -10,22 +10,26 @@ use itertools::Itertools as _;
 use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
-use super::{FinalRead, Guarantee, History, Violations};
+use super::replicas::{self, Loss, Replicated};
+use super::{Guarantee, History, Violations, written};
 use crate::spec::{Fields, ParseOperation};
 
 /// The guarantee of the `g-counter` workload.
-pub(crate) type GCounter = Counter<false>;
+pub(crate) type GCounter = MaelstromCounter<false>;
 
 /// The guarantee of the `pn-counter` workload.
-pub(crate) type PnCounter = Counter<true>;
+pub(crate) type PnCounter = MaelstromCounter<true>;
 
-/// The guarantee of a counter. Both kinds are checked in the same way.
-pub(crate) struct Counter<const SHRINKS: bool>;
+/// A replicated counter.
+pub(crate) struct Counter;
 
-/// Most sums that are listed. Beyond that, every value between the least and the greatest sum is accepted.
-const SUMS_MAX: usize = 2_048;
+/// The guarantee of a counter in Maelstrom. Both kinds are checked in the same way.
+pub(crate) struct MaelstromCounter<const SHRINKS: bool>;
 
-impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
+/// Most ranges of sums that are kept apart. Beyond that, the gaps between them are accepted too.
+const RANGES_MAX: usize = 2_048;
+
+impl<const SHRINKS: bool> Guarantee for MaelstromCounter<SHRINKS> {
     const NAME: &'static str = if SHRINKS { "pn-counter" } else { "g-counter" };
     const SUMMARY: &'static str = match SHRINKS {
         true => "an eventually consistent counter that grows and shrinks: add, read",
@@ -35,58 +39,7 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        let (mut acknowledged, mut indeterminate) = (Vec::new(), Vec::new());
-        for operation in &history.operations {
-            let fields = Fields::named(Self::NAME, operation);
-            match operation.function.as_str() {
-                "add" => {
-                    let delta = fields.value()?.as_int();
-                    let delta = i128::from(delta.ok_or_else(|| fields.wrong_input("an integer as \"value\""))?);
-                    let is_early = history.finals_after.is_none() || operation.completed <= history.finals_after;
-                    match operation.ending {
-                        Ending::Ok if is_early => acknowledged.push(delta),
-                        Ending::Ok | Ending::Info => indeterminate.push(delta),
-                        Ending::Fail => {}
-                    }
-                }
-                "read" if fields.is_done() && operation.output.as_int().is_none() => {
-                    return Err(fields.wrong_output("an integer as output"));
-                }
-                "read" => {}
-                _ => return Err(fields.wrong_function("add or read")),
-            }
-        }
-        let sums = Sums::new(acknowledged.iter().sum(), &indeterminate);
-        let only_grows = acknowledged.iter().all(|delta| *delta >= 0);
-        let reads = history.final_reads(|before, read| before.output == read.output);
-        let mut behind = Vec::new();
-        for &FinalRead { read, is_changing } in &reads {
-            let value = read.output.as_int().map_or(0, i128::from);
-            let class = match sums.contains(value) {
-                true => continue,
-                // No update that is still in transit can correct this.
-                false if only_grows && value > sums.greatest && indeterminate.iter().all(|delta| *delta >= 0) => {
-                    AnomalyClass::WrongAnswer
-                }
-                false if is_changing => {
-                    behind.push(read);
-                    continue;
-                }
-                false => AnomalyClass::LostWrite,
-            };
-            found.add(class, &[read], || {
-                format!(
-                    "The {} returned {value}, but the additions sum to {sums}.",
-                    history.final_read(read)
-                )
-            });
-        }
-        let passed = format!(
-            "all final reads ({}) returned the correct sum, {sums}",
-            grouped(reads.len())
-        );
-        let changes = acknowledged.iter().filter(|delta| **delta != 0).count();
-        Ok(history.converged(changes, &behind, passed))
+        replicas::check::<Counter>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn lost_twin(operation: &Operation) -> Option<Operation> {
@@ -95,44 +48,175 @@ impl<const SHRINKS: bool> Guarantee for Counter<SHRINKS> {
     }
 }
 
-/// The values that a counter may have.
-struct Sums {
-    least: i128,
-    greatest: i128,
-    /// All values in order; `None` if there are too many.
-    listed: Option<Vec<i128>>,
+/// Returns a sum or an addend. A store that has no value before the first addition returns null.
+fn number(value: &Value) -> i128 {
+    value.as_int().unwrap_or(0).into()
 }
 
-impl Sums {
-    fn new(sum: i128, indeterminate: &[i128]) -> Self {
-        let mut deltas = indeterminate.iter().filter(|delta| **delta != 0);
-        Self {
-            least: sum + indeterminate.iter().filter(|delta| **delta < 0).sum::<i128>(),
-            greatest: sum + indeterminate.iter().filter(|delta| **delta > 0).sum::<i128>(),
-            listed: deltas.try_fold(vec![sum], |sums, delta| {
-                let shifted = sums.iter().map(|sum| sum + delta);
-                (sums.len() <= SUMS_MAX).then(|| shifted.merge(sums.iter().copied()).dedup().collect())
-            }),
+fn additions<'a>(history: &History<'a>) -> impl Iterator<Item = &'a Operation> {
+    history.writes().filter(|add| add.ending != Ending::Fail)
+}
+
+impl Replicated for Counter {
+    const EVENTUAL: (&'static str, &'static str) = ("eventual-counter", "an eventually consistent counter: add, read");
+
+    fn validate(specification: &'static str, operation: &Operation) -> Result<(), ParseOperation> {
+        let fields = Fields::named(specification, operation);
+        match operation.function.as_str() {
+            "add" if fields.value()?.as_int().is_none() => Err(fields.wrong_input("an integer as \"value\"")),
+            "read" if !matches!(operation.output, Value::Int(_) | Value::Null) => {
+                Err(fields.wrong_output("an integer as output"))
+            }
+            "add" | "read" => Ok(()),
+            _ => Err(fields.wrong_function("add or read")),
         }
     }
 
-    fn contains(&self, value: i128) -> bool {
-        match &self.listed {
-            Some(sums) => sums.binary_search(&value).is_ok(),
-            None => (self.least..=self.greatest).contains(&value),
+    fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
+        let mut adds = additions(history).peekable();
+        let mut sums = Sums::of(history, |_| None);
+        for read in history.successful("read").sorted_by_key(|read| read.completed) {
+            while let Some(add) = adds.next_if(|add| Some(add.invoked) < read.completed) {
+                sums.add_optional(number(written(add)));
+            }
+
+            let sum = number(&read.output);
+            if !sums.contains(sum) {
+                let class = if history.is_final(read) {
+                    AnomalyClass::WrongAnswer
+                } else {
+                    AnomalyClass::PhantomValue
+                };
+                return found.add(class, &[read], || {
+                    format!(
+                        "{} {sum}, but no subset of the additions sent by then has that sum.",
+                        history.returned(read)
+                    )
+                });
+            }
         }
+    }
+
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
+        let is_ok = |add: &Operation| add.ending == Ending::Ok;
+        let possible = Sums::of(history, |_| Some(false));
+        let after_all = Sums::of(history, |add| Some(is_ok(add)));
+        // Additions that overlap the final reads need not be in all of them.
+        let overlapping = Sums::of(history, |add| Some(is_ok(add) && add.completed <= history.finals_after));
+        let last = additions(history)
+            .filter(|add| is_ok(add))
+            .max_by_key(|add| add.completed);
+
+        move |read| {
+            let sums = if last.is_none_or(|last| last.completed < Some(read.invoked)) {
+                &after_all
+            } else {
+                &overlapping
+            };
+            let sum = number(&read.output);
+            // No loss explains an impossible sum, which `check_reads` reports.
+            (possible.contains(sum) && !sums.contains(sum)).then(|| Loss {
+                class: AnomalyClass::LostWrite,
+                operations: vec![read],
+                sentence: format!(
+                    "The {} returned {sum}, but the additions sum to {sums}.",
+                    history.final_read(read)
+                ),
+            })
+        }
+    }
+
+    fn is_same(one: &Operation, other: &Operation) -> bool {
+        number(&one.output) == number(&other.output)
+    }
+
+    fn has_effect(add: &Operation) -> bool {
+        number(written(add)) != 0
+    }
+
+    fn describe_pass(history: &History<'_>, final_reads: usize) -> String {
+        let sums = Sums::of(history, |add| Some(add.ending == Ending::Ok));
+        format!(
+            "all final reads ({}) returned the correct sum, {sums}",
+            grouped(final_reads)
+        )
+    }
+}
+
+/// The values that a counter may have.
+struct Sums {
+    /// The sum of the additions that certainly count.
+    certain: i128,
+    /// A divisor of all additions. Counting in this unit keeps equal additions from leaving gaps.
+    unit: i128,
+    /// The sums of the subsets of the other additions, in units, as sorted inclusive ranges.
+    ranges: Vec<(i128, i128)>,
+}
+
+impl Sums {
+    /// Returns the sums of a history's additions. `is_certain` returns `None` for those to leave out.
+    fn of(history: &History<'_>, is_certain: impl Fn(&Operation) -> Option<bool>) -> Self {
+        fn gcd(one: i128, other: i128) -> i128 {
+            if other == 0 { one.abs() } else { gcd(other, one % other) }
+        }
+
+        let unit = additions(history).map(|add| number(written(add))).fold(0, gcd).max(1);
+        let mut sums = Self {
+            certain: 0,
+            unit,
+            ranges: vec![(0, 0)],
+        };
+        for add in additions(history) {
+            match is_certain(add) {
+                Some(true) => sums.certain += number(written(add)),
+                Some(false) => sums.add_optional(number(written(add))),
+                None => {}
+            }
+        }
+        sums
+    }
+
+    fn add_optional(&mut self, addend: i128) {
+        let units = addend / self.unit;
+        let shifted = self.ranges.iter().map(|(low, high)| (low + units, high + units));
+        let join = |one: (i128, i128), next: (i128, i128)| match next.0 <= one.1 + 1 {
+            true => Ok((one.0, one.1.max(next.1))),
+            false => Err((one, next)),
+        };
+        self.ranges = shifted.merge(self.ranges.iter().copied()).coalesce(join).collect();
+
+        if self.ranges.len() > RANGES_MAX {
+            self.ranges = vec![self.bounds()];
+        }
+    }
+
+    fn bounds(&self) -> (i128, i128) {
+        (self.ranges[0].0, self.ranges[self.ranges.len() - 1].1)
+    }
+
+    fn contains(&self, sum: i128) -> bool {
+        let rest = sum - self.certain;
+        let units = rest / self.unit;
+        let range = self.ranges.get(self.ranges.partition_point(|(_, high)| *high < units));
+        rest % self.unit == 0 && range.is_some_and(|(low, _)| *low <= units)
     }
 }
 
 impl std::fmt::Display for Sums {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.listed {
-            Some(sums) if sums.len() <= 4 => write!(f, "{}", sums.iter().format(" or ")),
-            _ => write!(
-                f,
-                "one of the values from {} to {} that the indeterminate additions allow",
-                self.least, self.greatest
-            ),
+        const LISTED_MAX: usize = 4;
+        let sum = |units: i128| self.certain + units * self.unit;
+        let all = || self.ranges.iter().flat_map(|(low, high)| *low..=*high).map(sum);
+        if all().nth(LISTED_MAX).is_none() {
+            return write!(f, "{}", all().format(" or "));
         }
+
+        let (least, greatest) = self.bounds();
+        write!(
+            f,
+            "one of the values from {} to {} that the indeterminate additions allow",
+            sum(least),
+            sum(greatest)
+        )
     }
 }

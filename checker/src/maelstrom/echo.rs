@@ -24,10 +24,16 @@ impl Guarantee for Echo {
         }
         for echo in history.successful("echo") {
             let sent = Fields::named(Self::NAME, echo).value()?;
-            if echo.output != *sent && echo.output.get("echo") != Some(sent) {
+            // Maelstrom records the whole response, whose keys are keywords in EDN.
+            let echoed = echo.output.get("echo").or(echo.output.get(":echo"));
+            if echo.output != *sent && echoed != Some(sent) {
                 found.add(AnomalyClass::WrongAnswer, &[echo], || {
-                    let (sent, returned) = (brief(sent), brief(&echo.output));
-                    format!("{} was sent {sent}, but echoed {returned}.", echo.node)
+                    let returned = brief(echoed.unwrap_or(&echo.output));
+                    format!(
+                        "A request {} sent {}, but the node echoed {returned}.",
+                        history.place(echo),
+                        brief(sent)
+                    )
                 });
             }
         }

@@ -53,7 +53,7 @@ impl Guarantee for Listing {
                 let fields = Fields::named(Self::NAME, remove);
                 return Err(fields.wrong_input("a value whose `add` has been acknowledged"));
             }
-            element.check(value, &reads, found);
+            element.check(history, value, &reads, found);
         }
         let count = |function| history.successful(function).count();
         Ok(match history.missing_final_reads("list") {
@@ -90,10 +90,16 @@ impl<'a> Element<'a> {
     }
 
     /// Reports the first read that contradicts the element's other operations. `reads` are in order of invocation.
-    fn check(&self, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
+    fn check(&self, history: &History<'a>, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
         let listings = || self.listed_by.iter().map(|index| reads[*index]);
         let mut report = |class, operations: &[&'a Operation], read: &Operation, text: &str| {
-            let sentence = || format!("A listing on {} {}.", read.node, text.replace("{}", &brief(value)));
+            let sentence = || {
+                format!(
+                    "A listing {} {}.",
+                    history.place(read),
+                    text.replace("{}", &brief(value))
+                )
+            };
             found.add(class, operations, sentence);
         };
         if let Some(pair) = self.listed_by.windows(2).find(|pair| pair[0] == pair[1]) {

@@ -1,10 +1,10 @@
-//! The specifications of Maelstrom's workloads that are not about linearizability or isolation: echoes, eventually
-//! consistent sets and counters, and logs with offsets. The checks of `log` and `listing` have the same form.
+//! The specifications that rest on final reads instead of an order of operations: eventually consistent sets, counters
+//! and registers, logs with offsets, listings, and echoes. Most are those of Maelstrom's workloads.
 //!
 //! An eventually consistent object may be stale until its *final reads*, which are the reads after the phase event
-//! [`Phase::FinalReads`]. The last final read of each client must show every acknowledged write. If a history has no
-//! phase events at all, its last read is final, provided that it began after all writes had completed. If the
-//! operations on sets or counters have keys, each key is an object with its own final reads.
+//! [`Phase::FinalReads`]. Each must show every acknowledged write. If a history has no phase events at all, its last
+//! read is final, provided that it began after all writes had completed. If the operations have keys, each key is an
+//! object with its own final reads.
 //!
 //! Source: `doc/workloads.md` of <https://github.com/jepsen-io/maelstrom>.
 
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, Phase, ProcessId, Seq};
+use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, Phase, ProcessId, Seq, Value};
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
@@ -21,23 +21,25 @@ use crate::explain::{Anomaly, capital, client, labelled};
 use crate::sensitivity::{Caught, Mutation, Sensitivity};
 use crate::spec::ParseOperation;
 use crate::spec::fields::{key, key_in_sentence, label};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, only, with_gap};
 
 mod counter;
 mod echo;
-mod kafka;
 mod listing;
 mod log;
+mod register;
+mod replicas;
 mod set;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use counter::{GCounter, PnCounter};
+pub(crate) use counter::{Counter, GCounter, PnCounter};
 pub(crate) use echo::Echo;
-pub(crate) use kafka::Kafka;
 pub(crate) use listing::Listing;
-pub(crate) use log::DurableLog;
-pub(crate) use set::{Broadcast, GSet};
+pub(crate) use log::{DurableLog, Kafka};
+pub(crate) use register::Register;
+pub(crate) use replicas::{EVENTUAL, Eventual, unsettled_keys};
+pub(crate) use set::{Broadcast, GSet, Set, invented_elements};
 
 /// Most findings of one class.
 const FINDINGS_OF_CLASS_MAX: usize = 3;
@@ -54,6 +56,8 @@ pub(crate) trait Guarantee {
     const PROPERTY: (&'static str, &'static str);
     /// True if each key is an independent object.
     const IS_PER_KEY: bool = false;
+    /// True if the final reads of an object must agree with each other. It is then enough that some objects have any.
+    const MUST_AGREE: bool = false;
 
     /// Adds the violations in `history` to `found`. Returns the outcome and its reason in case there are none.
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation>;
@@ -69,13 +73,16 @@ pub(crate) struct History<'a> {
     /// The key of the object; empty if there is only one.
     key: &'a str,
     has_nodes: bool,
+    has_phases: bool,
+    /// The event with which a run began to undo its faults.
+    healed: Option<Seq>,
     /// The operations in order of invocation.
     operations: Vec<&'a Operation>,
     /// The event after which reads are final; `None` if there are no final reads.
     finals_after: Option<Seq>,
 }
 
-/// The last successful final read of a client.
+/// A successful final read.
 struct FinalRead<'a> {
     read: &'a Operation,
     /// True if the previous final read had another result, so that the node may still have been catching up.
@@ -101,9 +108,15 @@ impl<'a> History<'a> {
         if objects.is_empty() {
             objects.insert("", Vec::new());
         }
+        let healed = phases
+            .iter()
+            .find(|(phase, _)| *phase == Phase::Heal)
+            .map(|(_, seq)| *seq);
         let history = |(key, operations): (_, Vec<_>)| Self {
             key,
             has_nodes,
+            has_phases: !phases.is_empty(),
+            healed,
             finals_after: finals_after(&phases, &operations),
             operations,
         };
@@ -126,19 +139,47 @@ impl<'a> History<'a> {
         }
     }
 
+    /// Says where an operation ran: `on n2`, or `by client 3`.
+    fn place(&self, operation: &Operation) -> String {
+        format!("{} {}", if self.has_nodes { "on" } else { "by" }, self.actor(operation))
+    }
+
+    /// Starts a sentence about the result of a read.
+    fn returned(&self, read: &Operation) -> String {
+        format!(
+            "{} {}",
+            self.subject(read),
+            if self.has_nodes { "returned" } else { "received" }
+        )
+    }
+
+    /// Starts a sentence about the value of a successful write.
+    fn acknowledged(&self, write: &Operation) -> String {
+        format!(
+            "{} {}",
+            self.subject(write),
+            if self.has_nodes {
+                "acknowledged"
+            } else {
+                "successfully wrote"
+            }
+        )
+    }
+
     /// Describes a final read: `final read on n2`, `final read of key 7 by client 3`.
     fn final_read(&self, read: &Operation) -> String {
         let of = match self.key {
             "" => String::new(),
             key => format!(" of {}", key_in_sentence(key)),
         };
-        let by = if self.has_nodes { "on" } else { "by" };
-        format!("final read{of} {by} {}", self.actor(read))
+        format!("final read{of} {}", self.place(read))
     }
 
     fn of(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
         let operations = self.operations.iter().copied();
-        operations.filter(move |operation| operation.function == function)
+        operations.filter(move |operation| {
+            operation.function == function || function == "read" && operation.function == "get"
+        })
     }
 
     fn successful(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
@@ -149,17 +190,39 @@ impl<'a> History<'a> {
         self.finals_after.is_some_and(|after| operation.invoked > after)
     }
 
-    /// Returns the last final read of each client. `is_same` compares the results of two reads.
-    fn final_reads(&self, is_same: impl Fn(&Operation, &Operation) -> bool) -> Vec<FinalRead<'a>> {
-        let mut last: BTreeMap<ProcessId, FinalRead<'a>> = BTreeMap::new();
-        for read in self.successful("read").filter(|read| self.is_final(read)) {
-            let before = last.get(&read.process);
-            let is_changing = before.is_some_and(|before| !is_same(before.read, read));
-            last.insert(read.process, FinalRead { read, is_changing });
+    fn writes(&self) -> impl Iterator<Item = &'a Operation> {
+        self.operations.iter().copied().filter(|operation| is_write(operation))
+    }
+
+    /// Returns the last event of a write that did not fail.
+    fn last_write(&self) -> Option<Seq> {
+        let writes = self.writes().filter(|write| write.ending != Ending::Fail);
+        writes.map(|write| write.completed.unwrap_or(write.invoked)).max()
+    }
+
+    /// Returns the final reads that count. All do, except where a client waits for a known node to catch up: a run
+    /// repeats its read of each node, and only the last one shows the final state.
+    fn final_reads(&self, is_changing: impl Fn(&Operation, &Operation) -> bool) -> Vec<FinalRead<'a>> {
+        if !self.has_nodes {
+            let reads = self.successful("read").filter(|read| self.is_final(read));
+            return reads
+                .map(|read| FinalRead {
+                    read,
+                    is_changing: false,
+                })
+                .collect();
         }
-        // After an indeterminate operation, a client continues to read as another process.
-        for read in self.of("read").filter(|read| read.ending == Ending::Info) {
-            last.remove(&read.process);
+
+        let mut last: BTreeMap<(ProcessId, NodeId), FinalRead<'a>> = BTreeMap::new();
+        for &read in self.operations.iter().filter(|operation| self.is_final(operation)) {
+            let reader = (read.process, read.node);
+            if read.ending == Ending::Info {
+                // The client continues to read as another process.
+                last.remove(&reader);
+            } else if read.ending == Ending::Ok && is_read(read) {
+                let is_changing = last.get(&reader).is_some_and(|before| is_changing(before.read, read));
+                last.insert(reader, FinalRead { read, is_changing });
+            }
         }
         last.into_values().collect()
     }
@@ -178,40 +241,65 @@ impl<'a> History<'a> {
             silent => Some(format!("no final read succeeded on {silent}")),
         }
     }
+}
 
-    /// Returns the outcome of a set or counter without violations. `behind` are the final reads that lack writes but
-    /// were still changing.
-    fn converged(&self, acknowledged: usize, behind: &[&Operation], passed: String) -> (Outcome, String) {
-        if acknowledged == 0 {
-            (Outcome::Vacuous, NO_WRITES.to_owned())
-        } else if let Some(reason) = self.missing_final_reads("read") {
-            (Outcome::Vacuous, reason)
-        } else if self.final_reads(|_, _| true).is_empty() {
-            (
-                Outcome::Vacuous,
-                "the last final read of every client was indeterminate".to_owned(),
-            )
-        } else if behind.is_empty() {
-            (Outcome::Pass, passed)
-        } else {
-            let nodes = behind
-                .iter()
-                .sorted_by_key(|read| read.node)
-                .map(|read| self.actor(read));
-            let nodes = nodes.unique().join(", ");
-            let reason = format!("{nodes} had not converged yet; raise --recovery-time");
-            (Outcome::Unknown, reason)
-        }
+fn is_read(operation: &Operation) -> bool {
+    matches!(operation.function.as_str(), "read" | "get" | "poll" | "list")
+}
+
+fn is_write(operation: &Operation) -> bool {
+    const OF_CONSUMERS: [&str; 7] = [
+        "assign",
+        "subscribe",
+        "crash",
+        "consume",
+        "commit_offsets",
+        "list_committed_offsets",
+        "debug-topic-partitions",
+    ];
+    !is_read(operation) && !OF_CONSUMERS.contains(&operation.function.as_str())
+}
+
+/// Returns the value of a write; null for a deletion.
+fn written(write: &Operation) -> &Value {
+    write.input.get("value").unwrap_or(&Value::Null)
+}
+
+/// Returns false if a write is known to have had no effect.
+fn may_have_written(write: &Operation) -> bool {
+    let is_rejected = |field| write.output.get(field).and_then(Value::as_bool) == Some(false);
+    write.ending != Ending::Fail && !is_rejected("swapped") && !is_rejected("deleted")
+}
+
+/// Returns true if the successful operation `first` precedes `second`, in real time or in their client's order.
+fn precedes(first: &Operation, second: &Operation) -> bool {
+    first.completed < Some(second.invoked) || first.process == second.process && first.invoked < second.invoked
+}
+
+/// If a read cannot have got its value from this write, returns the class of the violation and the end of its sentence.
+fn unwritten(write: Option<&Operation>, read: &Operation) -> Option<(AnomalyClass, &'static str)> {
+    match write {
+        None => Some((AnomalyClass::PhantomValue, ", but no client sent it")),
+        Some(write) if !may_have_written(write) => Some((
+            AnomalyClass::FailedTookEffect,
+            ", although its write had definitely failed",
+        )),
+        Some(write) => precedes(read, write).then_some((AnomalyClass::PhantomValue, " before it was sent")),
     }
+}
+
+/// Returns the anomaly that some of the `operations` show.
+fn anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], sentence: String) -> Anomaly {
+    let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
+    Anomaly::new(class, shown.iter().map(index), sentence)
 }
 
 /// Returns the event after which the reads among an object's `operations` are final.
 fn finals_after(phases: &[(Phase, Seq)], operations: &[&Operation]) -> Option<Seq> {
     if phases.is_empty() {
-        let is_read = |operation: &Operation| matches!(operation.function.as_str(), "read" | "poll" | "list");
         let mut successful = operations.iter().filter(|operation| operation.ending == Ending::Ok);
         let read = successful.clone().rfind(|operation| is_read(operation))?;
-        let is_after_writes = successful.all(|other| is_read(other) || other.completed < Some(read.invoked));
+        let is_after_writes = successful.all(|other| !is_write(other) || precedes(other, read));
         return is_after_writes.then(|| Seq(read.invoked.0.saturating_sub(1)));
     }
     // The phase of final reads can end and begin again, if keys are tested one after another.
@@ -234,23 +322,32 @@ fn check_objects<'a, G: Guarantee>(
         let rank = match outcome {
             // A key without acknowledged writes cannot have lost any.
             Outcome::Vacuous if detail == NO_WRITES => 0,
-            Outcome::Pass => 1,
-            Outcome::Vacuous => 2,
-            _ => 3,
+            Outcome::Vacuous if G::MUST_AGREE => 1,
+            Outcome::Pass => 2,
+            Outcome::Vacuous => 3,
+            _ => 4,
         };
         results.push((rank, outcome, detail, object.key));
     }
+
+    let unread = results.iter().filter(|(rank, ..)| *rank == 1).count();
     let worst = results.into_iter().rev().max_by_key(|(rank, ..)| *rank);
     let (_, outcome, detail, key) = worst.expect("there is at least one object");
     Ok(match (objects.len(), outcome) {
         (1, _) => (outcome, detail),
-        (keys, Outcome::Pass) => (
-            outcome,
-            format!(
+        (keys, Outcome::Pass) => {
+            let passed = format!(
                 "the final reads of {} have all acknowledged writes",
-                plural(keys, "key")
-            ),
-        ),
+                plural(keys - unread, "key")
+            );
+            match unread {
+                0 => (outcome, passed),
+                _ => (
+                    outcome,
+                    with_gap(&passed, &format!("{} without a final read", plural(unread, "key"))),
+                ),
+            }
+        }
         _ => (outcome, format!("{}: {detail}", key_in_sentence(key))),
     })
 }
@@ -264,6 +361,10 @@ pub(crate) struct Violations<'a> {
 }
 
 impl<'a> Violations<'a> {
+    fn count(&self) -> usize {
+        self.counts.values().sum()
+    }
+
     fn add(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: impl FnOnce() -> String) {
         let count = self.counts.entry(class.title()).or_default();
         *count += 1;
@@ -287,18 +388,14 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
     found.shown.sort_by_key(|(class, ..)| *class != AnomalyClass::LostWrite);
     let shown = found.shown.into_iter().take(options.findings_max);
     let findings = shown.map(|(class, shown, sentence)| {
-        let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
         let draw = |id| labelled(&operations[id], label(&operations[id]));
         let key = shown
             .first()
             .map(|one| key(one))
             .filter(|key| G::IS_PER_KEY && !key.is_empty());
-        Anomaly::new(class, shown.iter().map(index), sentence).on(key).finding(
-            G::PROPERTY.0,
-            events,
-            operations.len(),
-            draw,
-        )
+        anomaly(&operations, class, &shown, sentence)
+            .on(key)
+            .finding(G::PROPERTY.0, events, operations.len(), draw)
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
     let counted = HistoryVerdict::counted(G::NAME, Consistency::Invariant, &operations);

@@ -6,15 +6,20 @@
 //! | `add`, or `broadcast` | `{"value":3}` | ignored |
 //! | `read` | null | the elements as a list; null if there are none |
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
-use super::{FinalRead, Guarantee, History, Violations};
+use super::replicas::{self, Loss, Replicated};
+use super::{Guarantee, History, Violations, unwritten, written};
+use crate::explain::Anomaly;
 use crate::spec::fields::brief;
 use crate::spec::{Fields, ParseOperation};
+
+/// A replicated set.
+pub(crate) struct Set;
 
 /// The guarantee of the `broadcast` workload.
 pub(crate) struct Broadcast;
@@ -29,13 +34,7 @@ impl Guarantee for Broadcast {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        check(
-            history,
-            found,
-            Self::NAME,
-            ("broadcast", "broadcast or read"),
-            "message",
-        )
+        replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn lost_twin(operation: &Operation) -> Option<Operation> {
@@ -50,7 +49,7 @@ impl Guarantee for GSet {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        check(history, found, Self::NAME, ("add", "add or read"), "element")
+        replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn lost_twin(operation: &Operation) -> Option<Operation> {
@@ -61,134 +60,138 @@ impl Guarantee for GSet {
     }
 }
 
-/// The operations that concern one element.
-#[derive(Default)]
-struct Element<'a> {
-    /// The first add that did not fail, or else one that did.
-    attempt: Option<&'a Operation>,
-    /// The first add that succeeded.
-    acknowledged: Option<&'a Operation>,
-    /// The earliest time at which an acknowledgement or a read showed the element.
-    known_ns: Option<u64>,
-    /// True once a violation was reported for it.
-    is_reported: bool,
-}
-
-impl Element<'_> {
-    fn shown_by(&mut self, operation: &Operation) {
-        self.known_ns = self.known_ns.into_iter().chain(operation.completed_ns).min();
-    }
-}
-
 fn elements(read: &Operation) -> &[Value] {
     read.output.as_elements().unwrap_or_default()
 }
 
-fn check<'a>(
-    history: &History<'a>,
-    found: &mut Violations<'a>,
-    name: &'static str,
-    (add, functions): (&str, &'static str),
-    noun: &str,
-) -> Result<(Outcome, String), ParseOperation> {
-    let mut added: BTreeMap<&Value, Element<'a>> = BTreeMap::new();
-    for &operation in &history.operations {
-        let fields = Fields::named(name, operation);
-        if operation.function == add {
-            let element = added.entry(fields.value()?).or_default();
-            let earlier = element.attempt.filter(|earlier| earlier.ending != Ending::Fail);
-            element.attempt = earlier.or(Some(operation));
-            if fields.is_done() {
-                element.acknowledged.get_or_insert(operation);
-                element.shown_by(operation);
-            }
-        } else if operation.function != "read" {
-            return Err(fields.wrong_function(functions));
-        } else if operation.output.as_elements().is_none() && !operation.output.is_null() {
-            return Err(fields.wrong_output("a list as output"));
-        }
+/// Returns the word for the elements of this set.
+fn noun(history: &History<'_>) -> &'static str {
+    if history.of("broadcast").next().is_some() {
+        "message"
+    } else {
+        "element"
     }
-    for read in history.successful("read") {
-        check_read(history, read, &mut added, found, noun);
-    }
-
-    let acknowledged = added.iter();
-    let acknowledged = acknowledged.filter_map(|(value, element)| Some((*value, element.acknowledged?)));
-    let acknowledged = acknowledged.collect_vec();
-    let reads = history.final_reads(|before, read| elements(before).len() >= elements(read).len());
-    let mut behind = Vec::new();
-    for &FinalRead { read, is_changing } in &reads {
-        let seen: HashSet<&Value> = elements(read).iter().collect();
-        let due = acknowledged
-            .iter()
-            .filter(|(_, add)| add.completed < Some(read.invoked));
-        let mut lost = due.filter(|(value, _)| !seen.contains(value));
-        match lost.next() {
-            None => {}
-            Some(_) if is_changing => behind.push(read),
-            Some(&(value, add)) => found.add(AnomalyClass::LostWrite, &[add, read], || {
-                format!(
-                    "{} acknowledged {noun} {}, but the {} does not contain it. That read is \
-                     missing {} of {} acknowledged {noun}s.",
-                    history.subject(add),
-                    brief(value),
-                    history.final_read(read),
-                    grouped(1 + lost.count()),
-                    grouped(acknowledged.len())
-                )
-            }),
-        }
-    }
-    let passed = format!(
-        "all acknowledged {noun}s ({}) are in every final read ({}); stable-latencies {} ms",
-        grouped(acknowledged.len()),
-        grouped(reads.len()),
-        stable_latencies(history, &added)
-    );
-    Ok(history.converged(acknowledged.len(), &behind, passed))
 }
 
-/// Reports the elements that a read has twice, or that cannot have been added before it ended.
-fn check_read<'a>(
-    history: &History<'a>,
-    read: &'a Operation,
-    added: &mut BTreeMap<&'a Value, Element<'a>>,
-    found: &mut Violations<'a>,
-    noun: &str,
-) {
-    let mut seen = HashSet::new();
-    for value in elements(read) {
-        let element = added.entry(value).or_default();
-        element.shown_by(read);
-        let (class, why) = match element.attempt {
-            _ if element.is_reported => continue,
-            None => (AnomalyClass::PhantomValue, ", but no client sent it"),
-            Some(add) if add.ending == Ending::Fail => (
-                AnomalyClass::FailedTookEffect,
-                ", although its write had definitely failed",
-            ),
-            Some(add) if Some(add.invoked) > read.completed => (AnomalyClass::PhantomValue, " before it was sent"),
-            Some(_) if !seen.insert(value) => (AnomalyClass::DuplicateElements, " twice in one read"),
-            Some(_) => continue,
-        };
-        element.is_reported = true;
-        let shown = element.attempt.into_iter().chain([read]).collect_vec();
-        let sentence = || format!("{} returned {noun} {}{why}.", history.subject(read), brief(value));
-        found.add(class, &shown, sentence);
+/// Returns each acknowledged element with the addition that completed first.
+fn acknowledged<'a>(history: &History<'a>) -> Vec<(&'a Value, &'a Operation)> {
+    let adds = history.writes().filter(|add| add.ending == Ending::Ok);
+    let mut adds = adds.map(|add| (written(add), add)).collect_vec();
+    adds.sort_by_key(|(element, add)| (*element, add.completed));
+    adds.dedup_by_key(|(element, _)| *element);
+    adds
+}
+
+impl Replicated for Set {
+    const EVENTUAL: (&'static str, &'static str) = ("eventual-set", "an eventually consistent set: add, read");
+
+    fn validate(specification: &'static str, operation: &Operation) -> Result<(), ParseOperation> {
+        let fields = Fields::named(specification, operation);
+        match (operation.function.as_str(), specification == Broadcast::NAME) {
+            ("broadcast", true) | ("add" | "insert" | "write", false) => fields.value().map(drop),
+            ("read", _) if operation.output.as_elements().is_some() || operation.output.is_null() => Ok(()),
+            ("read", _) => Err(fields.wrong_output("a list as output")),
+            (_, true) => Err(fields.wrong_function("broadcast or read")),
+            (_, false) => Err(fields.wrong_function("add or read")),
+        }
     }
+
+    fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
+        // For each element, the first addition that did not fail, or else one that did.
+        let adds = history.writes().sorted_by_key(|add| add.ending == Ending::Fail).rev();
+        let adds: BTreeMap<&Value, &Operation> = adds.map(|add| (written(add), add)).collect();
+
+        let mut reported = BTreeSet::new();
+        for read in history.successful("read") {
+            for (copies, element) in elements(read).iter().sorted().dedup_with_count() {
+                let add = adds.get(element).copied();
+                let duplicate = (copies > 1).then_some((AnomalyClass::DuplicateElements, " twice in one read"));
+                if let Some((class, why)) = unwritten(add, read).or(duplicate)
+                    && reported.insert(element)
+                {
+                    let shown = add.into_iter().chain([read]).collect_vec();
+                    found.add(class, &shown, || {
+                        format!("{} {} {}{why}.", history.returned(read), noun(history), brief(element))
+                    });
+                }
+            }
+        }
+    }
+
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
+        let acknowledged = acknowledged(history);
+        let noun = noun(history);
+        move |read| {
+            let seen: BTreeSet<&Value> = elements(read).iter().collect();
+            let mut lost = acknowledged
+                .iter()
+                .filter(|(element, add)| super::precedes(add, read) && !seen.contains(element));
+            let &(element, add) = lost.next()?;
+
+            let sentence = format!(
+                "{} {noun} {}, but the {} does not contain it. That read is missing {} of {} acknowledged {noun}s.",
+                history.acknowledged(add),
+                brief(element),
+                history.final_read(read),
+                grouped(1 + lost.count()),
+                grouped(acknowledged.len())
+            );
+            Some(Loss {
+                class: AnomalyClass::LostWrite,
+                operations: vec![add, read],
+                sentence,
+            })
+        }
+    }
+
+    fn is_same(one: &Operation, other: &Operation) -> bool {
+        elements(one).iter().sorted().eq(elements(other).iter().sorted())
+    }
+
+    fn is_changing(before: &Operation, read: &Operation) -> bool {
+        elements(before).len() < elements(read).len()
+    }
+
+    fn describe_pass(history: &History<'_>, final_reads: usize) -> String {
+        format!(
+            "all acknowledged {}s ({}) are in every final read ({}); stable-latencies {} ms",
+            noun(history),
+            grouped(acknowledged(history).len()),
+            grouped(final_reads),
+            stable_latencies(history)
+        )
+    }
+}
+
+/// Returns for each key the first read that has an element twice, or one that no client had added.
+pub(crate) fn invented_elements(operations: &[Operation]) -> BTreeMap<&str, Anomaly> {
+    let objects = History::split(&[], operations, true);
+    let invented = objects.iter().filter_map(|object| {
+        let mut found = Violations::default();
+        Set::check_reads(object, &mut found);
+        let (class, shown, sentence) = found.shown.into_iter().next()?;
+        Some((object.key, super::anomaly(operations, class, &shown, sentence)))
+    });
+    invented.collect()
 }
 
 /// Formats quantiles of the time from when an element was known to exist until the last read without it began, as
 /// Jepsen's `set-full` checker does.
-fn stable_latencies(history: &History<'_>, added: &BTreeMap<&Value, Element<'_>>) -> String {
-    let known = added
-        .iter()
-        .filter_map(|(value, element)| Some((*value, element.known_ns?)));
-    let mut pending = known.collect_vec();
+fn stable_latencies(history: &History<'_>) -> String {
+    let read = history
+        .successful("read")
+        .flat_map(|read| elements(read).iter().map(move |element| (element, read)));
+    let mut known_ns: BTreeMap<&Value, u64> = BTreeMap::new();
+    for (element, by) in acknowledged(history).into_iter().chain(read) {
+        let earliest = known_ns.entry(element).or_insert(u64::MAX);
+        *earliest = by.completed_ns.unwrap_or(u64::MAX).min(*earliest);
+    }
+
+    let mut pending = known_ns.into_iter().collect_vec();
     let mut latencies_ms = Vec::new();
     // An element stays pending only while reads have it, so the cost is linear in the size of the reads.
     for read in history.successful("read").rev() {
-        let seen: HashSet<&Value> = elements(read).iter().collect();
+        let seen: BTreeSet<&Value> = elements(read).iter().collect();
         let absent = pending.extract_if(.., |(value, _)| !seen.contains(value));
         latencies_ms.extend(absent.map(|(_, known_ns)| read.invoked_ns.saturating_sub(known_ns) / 1_000_000));
     }

@@ -17,11 +17,18 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessI
 
 use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
 use crate::entries::read;
-use crate::eventual::{self, Indexed, Replicated as _};
 use crate::explain::{Anomaly, capital, client, draw, seconds};
+use crate::maelstrom::invented_elements;
 use crate::spec::erased::reader;
-use crate::spec::{Recorded as _, Set};
+use crate::spec::{Recorded as _, Set, fields};
 use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, keys};
+
+/// An operation with its index in the history.
+#[derive(Clone, Copy)]
+struct Indexed<'a> {
+    id: usize,
+    op: &'a Operation,
+}
 
 /// Checks a history. Returns `None` if the model is not a session guarantee, or if an element is added twice.
 pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
@@ -38,7 +45,13 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
     if !adds.all(|add| added.insert((add.input.get("key"), add.input.get("value")))) {
         return Ok(None);
     }
-    let by_key = eventual::by_key(&operations);
+
+    let mut by_key: BTreeMap<&str, Vec<Indexed<'_>>> = BTreeMap::new();
+    for (id, op) in operations.iter().enumerate() {
+        by_key.entry(fields::key(op)).or_default().push(Indexed { id, op });
+    }
+    let mut invented = invented_elements(&operations);
+
     let mut verdict = HistoryVerdict {
         partitions: by_key.len(),
         reads: operations.iter().filter(|one| is_read(one)).count(),
@@ -48,7 +61,7 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
     verdict.detail = verdict.counts();
     let mut violated = 0;
     for (key, all) in &by_key {
-        let Some(anomaly) = eventual::Set::invented(all).or_else(|| violation(all, model)) else {
+        let Some(anomaly) = invented.remove(key).or_else(|| violation(all, model)) else {
             continue;
         };
         violated += 1;

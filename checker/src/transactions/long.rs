@@ -1,6 +1,6 @@
 //! Checks transactions without holding their events.
 
-use tribunal_history::operation::PairError;
+use tribunal_history::operation::{PairError, continued_session};
 use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq, Value};
 
@@ -89,7 +89,7 @@ impl LongHistory {
                     return Err(PairError::StillOpen { seq, process, open }.into());
                 }
                 self.operations.push(Operation {
-                    process,
+                    process: continued_session(steps).unwrap_or(process),
                     node: invocation.node,
                     function: invocation.function.clone(),
                     input: Value::Null,

@@ -24,6 +24,7 @@ mod sequential;
 pub(crate) mod serializable_reads;
 mod sessions;
 mod states;
+pub(crate) mod ties;
 mod values;
 
 use sequential::Answer;
@@ -253,7 +254,7 @@ impl WeakModelCheck<'_> {
             verdict.certificates_verified = decisions.len();
             return verdict.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
         }
-        match states::search(self.operations, partitions, &mut budget) {
+        match states::search(self.operations, partitions, false, &mut budget) {
             SearchResult::Order => {
                 verdict.conclude(Outcome::Pass, "found a total order that preserves each client's order")
             }

@@ -3,7 +3,10 @@
 //! Each guarantee restricts the order of a key's versions. The version that a client reads is not older than those that
 //! it read before (*monotonic reads*) or wrote before (*read your writes*); the version that it writes is newer than
 //! those that it wrote before (*monotonic writes*) or read before (*writes follow reads*). The initial version is the
-//! oldest, and a compare-and-set finds an older version than it sets. A guarantee holds if there is an order of each
+//! oldest, and a compare-and-set finds an older version than it sets. Read your writes also orders a client's own
+//! writes once it reads one of them, so that it cannot read a value that it has overwritten itself.
+//!
+//! A guarantee holds if there is an order of each
 //! key's versions that satisfies all this, so it is violated exactly if "older than" has a cycle.
 //!
 //! Left out: session guarantees across keys, which need an order of the versions of all keys.
@@ -109,7 +112,7 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
         // Successive reads order each other, and so do successive writes: the last one is enough.
         let is_chain = matches!(guarantee, Consistency::MonotonicReads | Consistency::MonotonicWrites);
         if let Some(now) = now {
-            session.lead_to(older, now, done.id, is_chain);
+            session.lead_to(older, now, done.id, is_chain, guarantee == Consistency::ReadYourWrites);
         }
         // An indeterminate operation may have taken effect after the client's next one.
         if let Some(next) = next.filter(|_| done.is_certain) {
@@ -121,7 +124,7 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
 
 impl Session {
     /// Makes all earlier versions older than `now`.
-    fn lead_to(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool) {
+    fn lead_to(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool, lists_writes: bool) {
         let Some((last, by)) = self.before.last() else { return };
         if is_chain {
             older.add(*last, now, OrderReason::Session(*by, id));
@@ -138,6 +141,11 @@ impl Session {
         }
         for (value, by) in index.into_iter().flat_map(|index| &self.before[index + 1..]) {
             older.add(*value, now, OrderReason::Session(*by, id));
+        }
+
+        // The client has overwritten the value that it reads.
+        if lists_writes && let Some(index) = index {
+            older.add(now, *last, OrderReason::Session(self.before[index].1, *by));
         }
     }
 

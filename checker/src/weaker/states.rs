@@ -30,8 +30,13 @@ struct Item<'a> {
     next: Vec<usize>,
 }
 
-/// Searches for an order of all operations that keeps each client's order.
-pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], budget: &mut Budget) -> SearchResult {
+/// Searches for an order of all operations that keeps each client's order, and that of real time if `is_timed`.
+pub(super) fn search(
+    operations: &[Operation],
+    partitions: &[Partition<'_>],
+    is_timed: bool,
+    budget: &mut Budget,
+) -> SearchResult {
     let mut items: Vec<Item<'_>> = Vec::new();
     for (key, partition) in partitions.iter().enumerate() {
         let all = partition.entries.iter().map(|entry| Item {
@@ -70,7 +75,15 @@ pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], bud
         if let Some(limit) = budget.reached(32 * visited.len() as u64) {
             return SearchResult::Open(limit);
         }
-        let found = ready.range(from..).find_map(|&(_, index)| {
+        // No operation can take effect while one that ended before its start has not.
+        let first_end = || ready.iter().filter_map(|(_, index)| items[*index].entry.end).min();
+        let deadline = is_timed.then(first_end).flatten().unwrap_or(u64::MAX);
+        let has_begun = |(_, index): &&(u8, usize)| items[*index].entry.call < deadline;
+        if is_timed {
+            budget.spend(ready.len() as u64 / 16);
+        }
+
+        let found = ready.range(from..).filter(has_begun).find_map(|&(_, index)| {
             budget.spend(1);
             let Item { entry, key, .. } = items[index];
             let mut state = states[key].clone();
@@ -93,7 +106,7 @@ pub(super) fn search(operations: &[Operation], partitions: &[Partition<'_>], bud
             continue;
         }
         if left < furthest.0 {
-            let required = ready.iter().filter(|(rank, _)| *rank < 2);
+            let required = ready.iter().filter(|(rank, _)| *rank < 2).filter(has_begun);
             furthest = (left, required.map(|(_, index)| items[*index].entry.id).collect());
         }
         let Some((index, before, earlier)) = taken.pop() else {
