@@ -419,7 +419,16 @@ fn clients_may_be_called_anything() {
         {:process :loader, :type :info, :f :write, :value 1}
         {:process :loader, :type :invoke, :f :write, :value 3}";
     let events = read(text).expect("reads");
-    let processes: Vec<u32> = pair(&events).expect("pairs").iter().map(|one| one.process.0).collect();
+    let sessions: Vec<u32> = pair(&events).expect("pairs").iter().map(|one| one.process.0).collect();
+    assert_eq!(sessions, [5, 4, 6, 5]);
+
+    let processes: Vec<u32> = events
+        .iter()
+        .filter_map(|event| match event {
+            Event::Invoke(one) => Some(one.process.0),
+            _ => None,
+        })
+        .collect();
     assert_eq!(
         processes,
         [5, 4, 6, 7],

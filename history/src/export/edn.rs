@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use crate::event::{Ending, Event, invocations};
-use crate::id::{ProcessId, Seq};
+use crate::event::{Ending, Event, Phase};
+use crate::id::{NodeId, ProcessId, Seq};
 use crate::import::edn::quoted;
 use crate::import::reading::{LOG_FUNCTIONS, named};
 use crate::operation::{Operation, PairError, SESSION_FIELD, pair};
@@ -61,7 +61,10 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         .count();
     // A poll may cover several keys, so the operations on logs have theirs in a field.
     let is_log = operations.iter().any(|operation| {
-        operation.input.get("message").is_some() && LOG_FUNCTIONS.contains(&operation.function.as_str())
+        ["message", "offsets"]
+            .iter()
+            .any(|name| operation.input.get(name).is_some())
+            && LOG_FUNCTIONS.contains(&operation.function.as_str())
     });
     if !is_log && keyed != 0 && keyed != operations.len() {
         let (all, bare) = (operations.len(), operations.len() - keyed);
@@ -77,8 +80,7 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         None => KeyForm::Tuple,
     };
 
-    // Other checkers need the processes as they were recorded, each with one operation at a time.
-    let processes: BTreeMap<Seq, ProcessId> = invocations(events).map(|one| (one.seq, one.process)).collect();
+    let recorded = as_recorded(events);
     // Both events of each operation, in the order of the run.
     let mut rows: BTreeMap<u64, (&Operation, bool)> = BTreeMap::new();
     for operation in &operations {
@@ -88,9 +90,33 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         }
     }
     for (index, (operation, is_end)) in rows.into_values().enumerate() {
-        row(index, (operation, processes[&operation.invoked]), is_end, keys, out)?;
+        row(index, (operation, recorded[&operation.invoked]), is_end, keys, out)?;
     }
     Ok(operations.len())
+}
+
+/// Returns the process of each invocation, which has one operation at a time, and true if it is marked as a final read.
+///
+/// The final phase of a run is no such mark. Jepsen's mark also says that the object is only eventually consistent.
+fn as_recorded(events: &[Event]) -> BTreeMap<Seq, (ProcessId, bool)> {
+    let is_run = events.iter().any(|event| match event {
+        Event::Phase(event) => event.phase == Phase::Heal,
+        Event::Invoke(invocation) => invocation.node != NodeId::UNKNOWN,
+        _ => false,
+    });
+
+    let mut recorded = BTreeMap::new();
+    let mut is_final = false;
+    for event in events {
+        match event {
+            Event::Phase(event) => is_final = event.phase == Phase::FinalReads,
+            Event::Invoke(one) => {
+                recorded.insert(one.seq, (one.process, is_final && !is_run));
+            }
+            _ => {}
+        }
+    }
+    recorded
 }
 
 /// The place of an operation's key in its rows.
@@ -115,7 +141,7 @@ fn found(operation: &Operation) -> Option<&Value> {
 
 fn row(
     index: usize,
-    (operation, process): (&Operation, ProcessId),
+    (operation, (process, is_final)): (&Operation, (ProcessId, bool)),
     is_end: bool,
     keys: KeyForm,
     out: &mut impl Write,
@@ -155,6 +181,9 @@ fn row(
         .filter(|_| keys == KeyForm::Field)
     {
         text.push_str(&format!(", :key {}", named(key)));
+    }
+    if is_final {
+        text.push_str(", :final? true");
     }
     if process != operation.process && !is_end {
         text.push_str(&format!(", :{SESSION_FIELD} {}", operation.process));

@@ -746,6 +746,12 @@ fn number(token: &str) -> Option<Edn> {
         return Some(Edn::Other(format!("{sign}{exact}M")));
     }
     let number: f64 = token.parse().ok().filter(|number: &f64| number.is_finite())?;
+    // A Unix time with a fraction has more digits than a floating-point number.
+    if number.abs() >= 1e9 && !digits.contains(['e', 'E']) {
+        let exact = digits.trim_matches('0');
+        let zero = if exact.ends_with('.') { "0" } else { "" };
+        return Some(Edn::Other(format!("{sign}{exact}{zero}")));
+    }
     // Adding 0.0 removes the sign of a negative zero.
     Some(Edn::Other(format!("{:?}", number + 0.0)))
 }

@@ -105,6 +105,16 @@ impl Encoder {
         }
     }
 
+    /// Counts a transaction whose events are generated elsewhere.
+    pub fn count_transaction(&mut self, at: Position, is_committed: bool) {
+        self.count += 2;
+        self.outcomes.all += 1;
+        self.outcomes.ok += u64::from(is_committed);
+        self.outcomes.failed += u64::from(!is_committed);
+        self.add_position(at);
+        self.add_position(at);
+    }
+
     fn add_position(&mut self, at: Position) {
         put_signed(&mut self.positions, at.line as i64 - self.last_line as i64);
         put_number(&mut self.positions, at.column as u64);

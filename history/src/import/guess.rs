@@ -174,8 +174,7 @@ impl HistoryShape {
             return Ask(Vec::new());
         }
         if self.is_of(&KAFKA)
-            && (self.functions.contains("poll")
-                || self.functions.contains("send") && (self.writes_lists || self.reads_maps))
+            && (self.functions.contains("poll") || self.functions.contains("send") && self.writes_lists)
         {
             return Certain("kafka");
         }

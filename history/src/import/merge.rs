@@ -27,6 +27,7 @@ impl Position {
 
 impl ReadOptions {
     /// Returns the file that a position refers to, and the position within it. `first` is the file that was opened.
+    #[doc(hidden)]
     pub fn locate<'a>(&'a self, first: &'a Path, at: Position) -> (&'a Path, Position) {
         let index = (at.column >> COLUMN_BITS).checked_sub(1);
         match index.and_then(|index| self.merged_files.get(index)) {

@@ -12,7 +12,7 @@
 //! [`Stream::interpretation`] returns what was applied, with the guesses that a verdict may depend on.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use crate::event::Event;
@@ -270,15 +270,8 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
         let line = reader.line();
         return Some(Position { line, column: 1 });
     }
-    let mut found = None;
-    let mut look = |event: Event, at| {
-        if event.seq() == seq {
-            found = Some(at);
-        }
-        Ok(())
-    };
-    each_event(format, source, &ReadOptions::default(), &mut look).ok()?;
-    found
+    let positions = Stream::open(path).ok()?.positions();
+    positions.iter().find(|(other, _)| *other == seq).map(|(_, at)| at)
 }
 
 /// Passes on the events of a foreign history. Other formats have no rows.
@@ -288,15 +281,8 @@ fn each_event(
     options: &ReadOptions,
     each: &mut dyn EventSink,
 ) -> Result<Metadata, RowsError> {
-    // Parsers look at each byte, which is slow through a trait object.
-    let mut source = BufReader::with_capacity(HEAD_BYTES, source);
-    let notation = Notation::of(&String::from_utf8_lossy(source.fill_buf().map_err(EdnError::from)?));
     let mut rows = Rows::default();
     let parsed = match format {
-        _ if let Some(notation) = notation => {
-            sessions::read_into(&mut rows, notation, source)?;
-            None
-        }
         Format::Edn | Format::Json | Format::Table => {
             let mut parser = RowParser::new(options);
             read_rows(format, source, &mut parser, &mut rows)?;
@@ -311,7 +297,6 @@ fn each_event(
     let (interpretation, notes) = parsed.unzip();
     let mut metadata = Metadata {
         notes: notes.unwrap_or_default(),
-        is_sessions: notation.is_some(),
         interpretation,
         ..Metadata::default()
     };

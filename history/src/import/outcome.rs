@@ -374,6 +374,14 @@ impl OutcomeTable {
                 let index = self.cases.iter().rposition(is_plain).or_else(rarest);
                 let evicted = self.cases.remove(index.unwrap_or_default());
                 self.keep_question(&evicted, fields);
+
+                // The summary counts all errors under the default together.
+                let entry = |case: &Case| case.combined.as_ref().map(|combined| combined.name.clone());
+                if evicted.combined.is_some()
+                    && let Some(same) = self.cases.iter_mut().find(|other| entry(other) == entry(&evicted))
+                {
+                    same.count += evicted.count;
+                }
             }
             if case.meaning() == Meaning::Ok && self.succeeded.len() < CASES_MAX {
                 self.succeeded.insert(function.name.clone());

@@ -11,18 +11,17 @@
 //!
 //! Sources: `docs/history-format.md` of <https://github.com/rnbguy/dbcop>, and <https://github.com/lassemoldrup/AWDIT>.
 
+mod events;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read as _};
 
-use super::direct::DirectRow;
+pub(super) use self::events::SessionEvents;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
-use super::reading::packed::{self, StepNames};
-use super::reading::{Row, RowError, Rows, Who, row_error, shortened};
+use super::reading::{RowError, row_error, shortened};
 use super::{HEAD_BYTES, is_comment};
-use crate::binary::bytes::Cursor;
-use crate::event::Ending;
 
 /// The notations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,89 +69,130 @@ fn is_skipped(line: &str) -> bool {
     line.is_empty() || is_comment(line)
 }
 
+/// All transactions of a file. Their meaning is fixed, so they need none of the rules for rows.
+#[derive(Default)]
+pub(super) struct Sessions {
+    transactions: Vec<Transaction>,
+    /// The steps, sorted by their transactions.
+    steps: Vec<Step>,
+    /// A number for each key that is not one itself.
+    names: BTreeMap<Edn, i64>,
+}
+
 struct Transaction {
     at: Position,
     session: u32,
     is_committed: bool,
-    steps: Vec<Step>,
 }
 
+#[derive(Clone, Copy)]
 struct Step {
+    /// The index of its transaction.
+    transaction: u32,
+    /// The key, or its number in [`Sessions::names`].
+    key: i64,
+    is_named: bool,
+    access: Access,
+    value: i64,
+}
+
+impl Step {
+    fn key_id(&self) -> (bool, i64) {
+        (self.is_named, self.key)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Write,
+    Read,
+    ReadInitial,
+}
+
+/// A step as it is written in a file.
+struct ParsedStep {
     writes: bool,
     key: Edn,
     value: Option<i64>,
 }
 
-/// Appends the invocation and the completion of each transaction to `rows`.
-pub(super) fn read_into(rows: &mut Rows, notation: Notation, source: impl BufRead) -> Result<(), RowsError> {
-    let transactions = match notation {
-        Notation::Plume => plume(source)?,
-        Notation::DbcopJson => dbcop_json(Reader::json(source))?,
-        Notation::DbcopText => dbcop_text(source)?,
-    };
-    let steps = transactions.iter().flat_map(|transaction| &transaction.steps);
-    let zeros = steps.filter(|step| step.writes && step.value == Some(0));
-    let zeros: BTreeSet<&Edn> = zeros.map(|step| &step.key).collect();
-    let mut value = Vec::new();
-    for transaction in transactions.iter().filter(|transaction| !transaction.steps.is_empty()) {
-        let ending = if transaction.is_committed {
-            Ending::Ok
-        } else {
-            Ending::Fail
+impl Sessions {
+    /// Reads a file.
+    pub fn read(notation: Notation, source: impl BufRead) -> Result<Self, RowsError> {
+        let mut sessions = match notation {
+            Notation::Plume => plume(source)?,
+            Notation::DbcopJson => dbcop_json(Reader::json(source))?,
+            Notation::DbcopText => dbcop_text(source)?,
         };
-        for ending in [None, Some(ending)] {
-            let value_of = |step: &Step| {
-                let value = step.value.filter(|_| step.writes || ending.is_some());
-                value.filter(|value| *value != 0 || zeros.contains(&step.key))
-            };
-            let row = DirectRow {
-                client: transaction.session,
-                ending,
-                function: b"txn",
-                index: None,
-                time: None,
-                steps: pack(&transaction.steps, value_of, &mut value),
-            };
-            match ending {
-                Some(Ending::Fail) => rows.push(&aborted(transaction, &value)),
-                _ => drop(rows.push_direct(transaction.at, "txn", &row, &value)),
+
+        let writes_zero = |step: &&Step| step.access == Access::Write && step.value == 0;
+        let written: BTreeSet<_> = sessions.steps.iter().filter(writes_zero).map(Step::key_id).collect();
+        for step in &mut sessions.steps {
+            if step.access == Access::Read && step.value == 0 && !written.contains(&step.key_id()) {
+                step.access = Access::ReadInitial;
             }
         }
+        Ok(sessions)
     }
-    Ok(())
-}
 
-/// Replaces `out` with the packed steps, and returns their names.
-fn pack(steps: &[Step], value_of: impl Fn(&Step) -> Option<i64>, out: &mut Vec<u8>) -> StepNames {
-    let mut names = StepNames::default();
-    out.clear();
-    packed::put_list(out, steps.len());
-    for step in steps {
-        packed::put_list(out, 3);
-        let name = packed::put_name(out, if step.writes { b"w" } else { b"r" }, true);
-        names = names.with(name.flatten().unwrap_or_default());
-        packed::put(out, &step.key);
-        match value_of(step) {
-            Some(value) => packed::put_int(out, value),
-            None => packed::put_nil(out),
+    /// Appends a transaction, unless it is empty.
+    fn push(&mut self, transaction: Transaction, steps: Vec<ParsedStep>) {
+        if !steps.is_empty() {
+            self.transactions.push(transaction);
+            steps.into_iter().for_each(|step| self.push_step(step));
         }
     }
-    names
-}
 
-/// Returns the completion of an aborted transaction, given its packed steps.
-fn aborted(transaction: &Transaction, value: &[u8]) -> Row {
-    Row {
-        at: transaction.at,
-        who: Who::Number(transaction.session),
-        ending: Some(Ending::Fail),
-        function: "txn".to_owned(),
-        value: packed::take(&mut Cursor::new(value)),
-        key: None,
-        index: None,
-        time_ns: None,
-        node: None,
-        error: Some("aborted".to_owned()),
+    /// Appends a step to the last transaction.
+    #[inline]
+    fn push_step(&mut self, ParsedStep { writes, key, value }: ParsedStep) {
+        let (key, is_named) = match key {
+            Edn::Int(number) => (number, false),
+            name => {
+                let next = self.names.len() as i64;
+                (*self.names.entry(name).or_insert(next), true)
+            }
+        };
+        let access = match value {
+            _ if writes => Access::Write,
+            Some(_) => Access::Read,
+            None => Access::ReadInitial,
+        };
+        let transaction = self.transactions.len() as u32 - 1;
+        self.steps.push(Step {
+            transaction,
+            key,
+            is_named,
+            access,
+            value: value.unwrap_or(0),
+        });
+    }
+
+    /// Joins the parts of transactions whose steps were interleaved. `parts` has the session, the id and the index of
+    /// each committed part.
+    fn join(&mut self, mut parts: Vec<(u32, i64, u32)>) {
+        parts.sort_unstable();
+        let mut targets: Vec<u32> = (0..self.transactions.len() as u32).collect();
+        let mut has_parts = false;
+        for same in parts.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1)) {
+            for (.., index) in &same[1..] {
+                targets[*index as usize] = same[0].2;
+                has_parts = true;
+            }
+        }
+
+        if has_parts {
+            for step in &mut self.steps {
+                step.transaction = targets[step.transaction as usize];
+            }
+            self.steps.sort_by_key(|step| step.transaction);
+        }
+    }
+
+    /// Returns the transactions that have steps.
+    fn transactions(&self) -> impl Iterator<Item = &Transaction> {
+        let groups = self.steps.chunk_by(|one, other| one.transaction == other.transaction);
+        groups.map(|steps| &self.transactions[steps[0].transaction as usize])
     }
 }
 
@@ -163,22 +203,35 @@ fn each_line(
 ) -> Result<(), RowsError> {
     const LINE_BYTES_MAX: usize = 256 * HEAD_BYTES;
     let mut bytes = Vec::new();
-    for line in 1.. {
-        let at = Position { line, column: 1 };
+    let mut at = Position { line: 1, column: 1 };
+    loop {
+        // Lines are short, so they are decoded many at a time: a block, and the rest of its last line.
         bytes.clear();
-        let read = (&mut source).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes);
-        match read.map_err(EdnError::from)? {
-            0 => break,
-            LINE_BYTES_MAX => row_error(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?,
-            _ => {}
+        (&mut source)
+            .take(HEAD_BYTES as u64)
+            .read_to_end(&mut bytes)
+            .map_err(EdnError::from)?;
+        (&mut source)
+            .take(LINE_BYTES_MAX as u64)
+            .read_until(b'\n', &mut bytes)
+            .map_err(EdnError::from)?;
+        if bytes.is_empty() {
+            return Ok(());
         }
+
         let text = str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::Borrowed);
-        let text = text.trim();
-        if text.starts_with(['r', 'w']) || !is_skipped(text) {
-            each(at, text)?;
+        for line in text.split_terminator('\n') {
+            if line.len() >= LINE_BYTES_MAX {
+                row_error(at, format!("the line is longer than {LINE_BYTES_MAX} bytes"))?;
+            }
+            let is_step = matches!(line.as_bytes(), [b'r' | b'w', .., b')']);
+            let line = if is_step { line } else { line.trim() };
+            if is_step || !is_skipped(line) {
+                each(at, line)?;
+            }
+            at.line += 1;
         }
     }
-    Ok(())
 }
 
 fn unexpected<T>(at: Position, expected: &str, found: &str) -> Result<T, RowError> {
@@ -187,7 +240,8 @@ fn unexpected<T>(at: Position, expected: &str, found: &str) -> Result<T, RowErro
 }
 
 /// Reads a line such as `w(1,2,0,7)`, and returns the step, its session and its transaction.
-fn plume_step(line: &str) -> Option<(Step, u32, i64)> {
+#[inline]
+fn plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
     let [function, b'(', arguments @ ..] = line.as_bytes() else {
         return None;
     };
@@ -199,10 +253,11 @@ fn plume_step(line: &str) -> Option<(Step, u32, i64)> {
     let mut rest = arguments;
     let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| integer(&mut rest, end));
     let (key, value) = (Edn::Int(key?), Some(value?));
-    (rest.is_empty()).then_some((Step { writes, key, value }, u32::try_from(session?).ok()?, id?))
+    (rest.is_empty()).then_some((ParsedStep { writes, key, value }, u32::try_from(session?).ok()?, id?))
 }
 
 /// Reads an integer and the byte `end` after it. A file has tens of millions, so this takes a single pass.
+#[inline(always)]
 fn integer(text: &mut &[u8], end: u8) -> Option<i64> {
     let (sign, mut rest) = match text.trim_ascii_start() {
         [b'-', rest @ ..] => (-1, rest),
@@ -218,9 +273,9 @@ fn integer(text: &mut &[u8], end: u8) -> Option<i64> {
     Some(number)
 }
 
-fn plume(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
-    let mut transactions: Vec<Transaction> = Vec::new();
-    let mut indexes: BTreeMap<(u32, i64), usize> = BTreeMap::new();
+fn plume(source: impl BufRead) -> Result<Sessions, RowsError> {
+    let mut sessions = Sessions::default();
+    let mut parts = Vec::new();
     // The steps of a transaction usually follow each other.
     let mut last = None;
     each_line(source, |at, line| {
@@ -228,27 +283,23 @@ fn plume(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
             return unexpected(at, "r(key,value,session,transaction) or w(…) with four integers", line);
         };
         let is_committed = id != -1;
-        let index = match last {
-            _ if !is_committed => transactions.len(),
-            Some((same, index)) if same == (session, id) => index,
-            _ => *indexes.entry((session, id)).or_insert(transactions.len()),
-        };
-        last = Some(((session, id), index));
-        if index == transactions.len() {
-            transactions.push(Transaction {
+        if last.replace((session, id)) != Some((session, id)) || !is_committed {
+            parts.extend(is_committed.then_some((session, id, sessions.transactions.len() as u32)));
+            sessions.transactions.push(Transaction {
                 at,
                 session,
                 is_committed,
-                steps: Vec::new(),
             });
         }
-        transactions[index].steps.push(step);
+        sessions.push_step(step);
         Ok(())
     })?;
-    Ok(transactions)
+
+    sessions.join(parts);
+    Ok(sessions)
 }
 
-fn dbcop_text(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
+fn dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
     let step = |text: &str| {
         let (writes, (key, value)) = match text.split_once(":=") {
             Some(parts) => (true, parts),
@@ -259,13 +310,14 @@ fn dbcop_text(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
         } else {
             Some(value.parse().ok()?)
         };
-        Some(Step {
+        Some(ParsedStep {
             writes,
             key: Edn::Text(key.to_owned()),
             value,
         })
     };
-    let (mut transactions, mut session) = (Vec::new(), 1);
+    let mut sessions = Sessions::default();
+    let mut session = 1;
     each_line(source, |at, mut line| {
         if line.bytes().all(|byte| byte == b'-') {
             session += 1;
@@ -277,20 +329,22 @@ fn dbcop_text(source: impl BufRead) -> Result<Vec<Transaction>, RowsError> {
             let (Some(steps), Some((_, rest))) = (steps, parts) else {
                 return unexpected(at, "a transaction such as [x:=1 y==2 z==?]", line);
             };
-            transactions.push(Transaction {
-                at,
-                session,
-                is_committed: !rest.starts_with('!'),
+            sessions.push(
+                Transaction {
+                    at,
+                    session,
+                    is_committed: !rest.starts_with('!'),
+                },
                 steps,
-            });
+            );
             line = rest.trim_start_matches('!').trim_start();
         }
         Ok(())
     })?;
-    Ok(transactions)
+    Ok(sessions)
 }
 
-fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, RowsError> {
+fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsError> {
     if reader.take_bracket(b'{')? {
         while reader
             .next_form()?
@@ -305,7 +359,8 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
             false => Ok(row_error(reader.position(), format!("expected an array of {what}"))?),
         }
     };
-    let (mut transactions, mut session) = (Vec::new(), 0);
+    let mut sessions = Sessions::default();
+    let mut session = 0;
     open(&mut reader, "sessions")?;
     while !reader.take_bracket(b']')? {
         open(&mut reader, "transactions")?;
@@ -326,18 +381,20 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Vec<Transaction>, Rows
                     format!("expected a transaction such as {expected}, found {}", shortened(&form)),
                 )?);
             };
-            transactions.push(Transaction {
-                at,
-                session,
-                is_committed,
+            sessions.push(
+                Transaction {
+                    at,
+                    session,
+                    is_committed,
+                },
                 steps,
-            });
+            );
         }
     }
-    Ok(transactions)
+    Ok(sessions)
 }
 
-fn event(event: &Edn) -> Option<Step> {
+fn event(event: &Edn) -> Option<ParsedStep> {
     let write = member(event, "Write");
     let fields = write.or_else(|| member(event, "Read"))?;
     let value = match member(fields, "version")? {
@@ -348,7 +405,7 @@ fn event(event: &Edn) -> Option<Step> {
     let key = member(fields, "variable")
         .filter(|key| matches!(key, Edn::Int(_) | Edn::Text(_)))?
         .clone();
-    Some(Step {
+    Some(ParsedStep {
         writes: write.is_some(),
         key,
         value,

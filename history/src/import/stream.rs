@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
 use super::reading::Metadata;
+use super::sessions::{Notation, SessionEvents, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, each_event, etcd,
     merge, text,
@@ -16,7 +17,7 @@ use crate::id::ProcessId;
 use crate::jsonl::Header;
 use crate::record::Record as _;
 use crate::text::{grouped, plural};
-use crate::view::EventView;
+use crate::view::{EventView, ValueView};
 use crate::{binary, jsonl};
 
 /// Reads the events of a history. Tribunal's own formats are read as a stream; foreign ones are read to the end first,
@@ -33,6 +34,7 @@ pub struct Stream {
 enum Events {
     JsonLines(Box<jsonl::Reader>, Option<Event>),
     Binary(Box<binary::Reader>),
+    Sessions(Box<SessionEvents>, Option<Event>),
 }
 
 impl Stream {
@@ -70,6 +72,14 @@ impl Stream {
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
+                // Parsers look at each byte, which is slow through a trait object.
+                let mut whole = BufReader::with_capacity(HEAD_BYTES, whole);
+                let head = whole.fill_buf().map_err(|source| ImportError::io(path, source))?;
+                if let Some(notation) = Notation::of(&String::from_utf8_lossy(head)) {
+                    let sessions = Sessions::read(notation, whole).map_err(|wrong| wrong.at(path))?;
+                    return Self::of_sessions(path, format, sessions, options);
+                }
+
                 return Self::encode(path, format, options, |encoder| {
                     let metadata = each_event(format, whole, options, encoder);
                     metadata.map_err(|wrong| wrong.at(path))
@@ -90,6 +100,28 @@ impl Stream {
         Self::encode(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
             etcd::each_of_reports(directory, &mut |event| encoder.add(&event))?;
             Ok(Metadata::default())
+        })
+    }
+
+    fn of_sessions(
+        path: &Path,
+        format: Format,
+        sessions: Sessions,
+        options: &ReadOptions,
+    ) -> Result<Self, ImportError> {
+        let events = SessionEvents::new(sessions, options.has_labels);
+        let counted = Self::encode(path, format, options, |encoder| {
+            for (at, is_committed) in events.transactions() {
+                encoder.count_transaction(at, is_committed);
+            }
+            Ok(Metadata {
+                is_sessions: true,
+                ..Metadata::default()
+            })
+        })?;
+        Ok(Self {
+            events: Events::Sessions(Box::new(events), None),
+            ..counted
         })
     }
 
@@ -134,7 +166,10 @@ impl Stream {
             format: self.format,
             guess: self.guess.clone(),
             metadata: self.metadata.clone(),
-            events: Events::Binary(Box::new(encoded.reader(path).ok()?)),
+            events: match &self.events {
+                Events::Sessions(events, _) => Events::Sessions(Box::new(events.rewound()), None),
+                _ => Events::Binary(Box::new(encoded.reader(path).ok()?)),
+            },
             encoded: self.encoded.clone(),
         })
     }
@@ -237,6 +272,7 @@ impl Stream {
         match &self.events {
             Events::JsonLines(reader, _) => reader.truncated(),
             Events::Binary(reader) => reader.truncated(),
+            Events::Sessions(..) => false,
         }
     }
 
@@ -254,6 +290,36 @@ impl Stream {
         match &mut self.events {
             Events::JsonLines(reader, _) => Ok(reader.next_event()?),
             Events::Binary(reader) => Ok(reader.next_event()?),
+            Events::Sessions(events, _) => Ok(events.next_event()),
+        }
+    }
+
+    /// Passes on the remaining events as long as `accept` returns true, and returns whether it always did. An event may
+    /// come with a view of its steps in place of its input or output, since copying them takes longer than checking them.
+    #[doc(hidden)]
+    pub fn all_transactions(
+        &mut self,
+        accept: &mut dyn FnMut(&Event, Option<ValueView<'_>>) -> bool,
+    ) -> Result<bool, ImportError> {
+        let mut batch = binary::Batch::default();
+        loop {
+            let is_accepted = match &mut self.events {
+                Events::JsonLines(reader, _) => reader.next_event()?.map(|event| accept(&event, None)),
+                Events::Sessions(events, _) => events
+                    .next_with_steps()
+                    .map(|(event, steps)| accept(&event, Some(steps))),
+                Events::Binary(reader) => {
+                    reader.next_batch(&mut batch)?;
+                    (!batch.is_empty()).then(|| {
+                        batch
+                            .events_and_values()
+                            .all(|(event, steps)| accept(&event, Some(steps)))
+                    })
+                }
+            };
+            if is_accepted != Some(true) {
+                return Ok(is_accepted.is_none());
+            }
         }
     }
 
@@ -261,7 +327,7 @@ impl Stream {
     pub fn binary(&mut self) -> Option<&mut binary::Reader> {
         match &mut self.events {
             Events::Binary(reader) => Some(reader),
-            Events::JsonLines(..) => None,
+            Events::JsonLines(..) | Events::Sessions(..) => None,
         }
     }
 
@@ -273,6 +339,10 @@ impl Stream {
                 Ok(event.as_ref().map(EventView::from))
             }
             Events::Binary(reader) => Ok(reader.next_view()?),
+            Events::Sessions(events, event) => {
+                *event = events.next_event();
+                Ok(event.as_ref().map(EventView::from))
+            }
         }
     }
 }

@@ -130,7 +130,6 @@ pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
     let distinct = 1 + lines().zip(lines().skip(1)).filter(|(line, next)| line != next).count();
     Some(match lines().is_sorted() && 2 * distinct >= rows.heads.len() {
         true => Label::Line,
-        false if metadata.is_sessions => Label::Transaction,
         false => Label::Event,
     })
 }

@@ -131,11 +131,6 @@ pub(in super::super) fn put_name(out: &mut Vec<u8>, name: &[u8], is_keyword: boo
     Some(Some(StepNames(1 << index)))
 }
 
-/// Appends the header of a list with this many elements.
-pub(in super::super) fn put_list(out: &mut Vec<u8>, length: usize) {
-    put_number(out, (length as u64) << TAG_BITS | tag::LIST);
-}
-
 /// Reserves the header of a list whose length is not known yet, and returns its offset.
 #[inline]
 pub(in super::super) fn open_list(out: &mut Vec<u8>) -> usize {
