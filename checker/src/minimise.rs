@@ -472,11 +472,24 @@ fn drop_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     if parts.len() < 2 {
         return None;
     }
-    let within = |kept: &[Value]| -> Vec<Entry> {
+
+    // Each attempt starts from what the last successful one left, so the attempts get cheaper.
+    let mut left: Option<Vec<Entry>> = None;
+    let within = |entries: &[Entry], kept: &[Value]| -> Vec<Entry> {
         let kept: BTreeSet<Value> = kept.iter().cloned().collect();
         entries.iter().filter_map(|entry| entry.within(&kept)).collect()
     };
-    Some(prover.smallest(parts.into_iter().collect(), within))
+    let kept = smallest(parts.into_iter().collect(), |kept| {
+        (prover.steps < prover.steps_max).then(|| {
+            let fewer = within(left.as_deref().unwrap_or(entries), kept);
+            let is_illegal = prover.illegal(&fewer);
+            if is_illegal {
+                left = Some(fewer);
+            }
+            is_illegal
+        })
+    });
+    Some(left.unwrap_or_else(|| within(entries, &kept)))
 }
 
 #[cfg(test)]

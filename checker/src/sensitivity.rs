@@ -140,7 +140,23 @@ pub(crate) fn of_decided(
             _ => return Ok(None),
         }
     }
-    let caught = Mutation::OF_OBJECTS.map(|mutation| tried(&explained, mutation, each, decide, &mut budget));
+
+    // Each kind of error gets its share of the time, so that a slow one does not crowd out the others.
+    let mut caught = Vec::new();
+    for mutation in Mutation::OF_OBJECTS {
+        let kinds_left = (Mutation::OF_OBJECTS.len() - caught.len()) as u32;
+        let mut share = Budget::new(
+            budget.steps_left(),
+            budget.time_left().map(|left| left / kinds_left),
+            options.memory_bytes,
+        );
+        caught.push(tried(&explained, mutation, each, decide, &mut share));
+        budget.spend(share.steps_used());
+    }
+    if budget.time_left().is_some_and(|left| left.is_zero()) && caught.iter().all(|kind| kind.tried == 0) {
+        return Ok(None);
+    }
+
     let healed = events.iter().find_map(|event| match event {
         Event::Phase(phase) if phase.phase == Phase::Heal => Some(phase.seq),
         _ => None,
@@ -162,7 +178,7 @@ pub(crate) fn of_decided(
         keys.filter(|key| !read.contains(key.as_str())).collect()
     });
     Ok(Some(Sensitivity {
-        caught: caught.to_vec(),
+        caught,
         keys: partitions.len(),
         unread_after_heal,
     }))
@@ -198,15 +214,16 @@ fn tried(
         // The same error is injected only once, however short the history is.
         let mut unused = 0;
         while due < each && due * total / each < end {
-            let from = (due * total / each).saturating_sub(begin).max(unused);
-            due += 1;
-            let Some((index, entries)) = one.inject_error(mutation, from) else {
-                continue;
-            };
-            unused = index + 1;
             if budget.reached(0).is_some() {
                 return result;
             }
+
+            let from = (due * total / each).saturating_sub(begin).max(unused);
+            due += 1;
+            let Some((index, entries)) = one.inject_error(mutation, from, budget) else {
+                continue;
+            };
+            unused = index + 1;
             result.tried += 1;
             let partition = [Partition::new(one.partition.key.clone(), &entries)];
             let mut share = budget.share(STEPS_EACH);
@@ -228,13 +245,31 @@ impl LinearizedPartition<'_> {
     }
 
     /// Injects the error at the first index from `from` on where it is possible. Returns the index and the entries.
-    fn inject_error(&self, mutation: Mutation, from: usize) -> Option<(usize, Vec<Entry>)> {
+    fn inject_error(&self, mutation: Mutation, from: usize, budget: &Budget) -> Option<(usize, Vec<Entry>)> {
+        // Copying a large state is slow, so go straight to an operation that can have the error.
+        let needs_read = mutation == Mutation::StaleRead;
+        let until = self.order.len().min(from + LOOK_AHEAD);
+        let is_read = |entry: &Entry| {
+            entry
+                .ret
+                .as_ref()
+                .is_some_and(|ret| self.reader.observes(&entry.op, ret))
+        };
+        let from = (from..until).find(|index| !needs_read || is_read(self.entry(*index)))?;
+
         // The states before each index, kept only from shortly before `from` on, since a history may be long.
         let mut state: Erased = initial(&self.partition.entries);
         let mut past: Vec<Erased> = Vec::new();
-        let begin = from.saturating_sub(LOOK_BACK);
-        for index in 0..self.order.len().min(from + LOOK_AHEAD) {
+        let begin = if needs_read {
+            from.saturating_sub(LOOK_BACK)
+        } else {
+            from
+        };
+        for index in 0..until {
             if index >= begin {
+                if budget.reached(0).is_some() {
+                    return None;
+                }
                 past.push(state.clone());
             }
             if !self.entry(index).step(&mut state) {
@@ -250,7 +285,7 @@ impl LinearizedPartition<'_> {
                     Some(self.replayed(index + 1, before.clone(), state.clone()))
                 }
                 Mutation::DuplicatedEffect if state != *before && self.entry(index).is_required() => {
-                    self.duplicate_operation(index, state.clone())
+                    self.duplicate_operation(index, state.clone(), budget)
                 }
                 Mutation::LostAcknowledgement | Mutation::DuplicatedEffect | Mutation::FalseFailure => None,
             };
@@ -292,11 +327,11 @@ impl LinearizedPartition<'_> {
     }
 
     /// Repeats the operation at `index` after the next change that makes the repetition visible.
-    fn duplicate_operation(&self, index: usize, mut state: Erased) -> Option<Vec<Entry>> {
+    fn duplicate_operation(&self, index: usize, mut state: Erased, budget: &Budget) -> Option<Vec<Entry>> {
         let again = &self.entry(index).op;
         for later in index + 1..self.order.len().min(index + LOOK_AHEAD) {
             let before = state.clone();
-            if !self.entry(later).step(&mut state) {
+            if budget.reached(0).is_some() || !self.entry(later).step(&mut state) {
                 return None;
             }
             if state == before {

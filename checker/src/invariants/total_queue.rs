@@ -90,8 +90,7 @@ impl Invariant for TotalQueue {
         let is_acknowledged = |one: &&&Operation| one.function == "enqueue" && one.ending == Ending::Ok;
         let first = operations.iter().find(is_acknowledged);
         let is_drained = first.is_some_and(|first| drains.iter().any(|drain| ended(drain) > first.invoked));
-        let returned_nothing = values.values().all(|known| known.outs.is_empty());
-        let is_unused = first.is_none() && returned_nothing;
+        let is_unused = first.is_none() && values.values().all(|known| known.outs.is_empty());
         for (value, known) in values {
             let ValueOperations { ins, outs } = &known;
             let first_in = ins.iter().find(|one| one.ending != Ending::Fail);
@@ -157,8 +156,6 @@ impl Invariant for TotalQueue {
         found.hidden += taken;
         if unchecked > 0 && !is_drained {
             found.untested = Some("the queue was never drained, so lost values could not be detected");
-        } else if returned_nothing && taken > 0 && open_drain.is_some() {
-            found.untested = Some("no value came out of the queue, but a drain that timed out may have taken them all");
         } else if is_unused {
             found.untested = Some("no enqueue was acknowledged, so no value could have been lost");
         } else if unchecked > 0 {

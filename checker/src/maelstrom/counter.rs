@@ -11,7 +11,7 @@ use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::replicas::{self, Loss, Replicated};
-use super::{Guarantee, History, Violations, written};
+use super::{Guarantee, History, Violations, precedes, written};
 use crate::spec::{Fields, ParseOperation};
 
 /// The guarantee of the `g-counter` workload.
@@ -73,15 +73,24 @@ impl Replicated for Counter {
     }
 
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
-        let mut adds = additions(history).peekable();
+        let adds = additions(history).collect_vec();
+        let mut later = adds.iter();
         let mut sums = Sums::of(history, |_| None);
-        for read in history.successful("read").sorted_by_key(|read| read.completed) {
-            while let Some(add) = adds.next_if(|add| Some(add.invoked) < read.completed) {
+        for read in history.successful("read") {
+            for add in later.peeking_take_while(|add| add.invoked < read.invoked) {
                 sums.add_optional(number(written(add)));
             }
 
             let sum = number(&read.output);
-            if !sums.contains(sum) {
+            let with_concurrent = || {
+                let mut sums = sums.clone();
+                let concurrent = later.clone().take_while(|add| Some(add.invoked) < read.completed);
+                for add in concurrent.filter(|add| !precedes(read, add)) {
+                    sums.add_optional(number(written(add)));
+                }
+                sums
+            };
+            if !sums.contains(sum) && !with_concurrent().contains(sum) {
                 let class = if history.is_final(read) {
                     AnomalyClass::WrongAnswer
                 } else {
@@ -144,6 +153,7 @@ impl Replicated for Counter {
 }
 
 /// The values that a counter may have.
+#[derive(Clone)]
 struct Sums {
     /// The sum of the additions that certainly count.
     certain: i128,

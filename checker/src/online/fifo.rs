@@ -13,6 +13,8 @@
 //! If there is a choice nevertheless, because values repeat or because the queue may have been empty at several
 //! moments, the queue is given up and not reported as violated.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use tribunal_history::Value;
 
 use super::Reason;
@@ -24,8 +26,8 @@ use crate::spec::{Erased, Passage, Spec};
 /// The queue, with the operations that wait for its values.
 #[derive(Clone, Debug, Default)]
 pub struct Fifo {
-    /// Values that were requested to go in and have not come out, sorted by their calls.
-    values: Vec<Waiting>,
+    /// Values that were requested to go in and have not come out.
+    values: Backlog,
     /// Open dequeues whose value could not come out yet.
     outs: Vec<(u64, Value)>,
     /// Open dequeues whose value came out.
@@ -45,9 +47,45 @@ pub struct Fifo {
 #[derive(Clone, Debug)]
 struct Waiting {
     value: Value,
-    call: u64,
     /// `u64::MAX` for an indeterminate enqueue.
     end: u64,
+}
+
+/// The values in the queue, each identified by the call of its enqueue. There may be many, so no lookup scans them.
+#[derive(Clone, Debug, Default)]
+struct Backlog {
+    by_call: BTreeMap<u64, Waiting>,
+    /// The end and the call of each enqueue.
+    by_end: BTreeSet<(u64, u64)>,
+    by_value: BTreeSet<(Value, u64, u64)>,
+}
+
+impl Backlog {
+    fn insert(&mut self, value: Value, call: u64, end: u64) {
+        self.by_end.insert((end, call));
+        self.by_value.insert((value.clone(), end, call));
+        self.by_call.insert(call, Waiting { value, end });
+    }
+
+    fn remove(&mut self, call: u64) {
+        if let Some(Waiting { value, end }) = self.by_call.remove(&call) {
+            self.by_end.remove(&(end, call));
+            self.by_value.remove(&(value, end, call));
+        }
+    }
+
+    /// Returns the enqueues of a value, the one that ended first in front.
+    fn equal_to(&self, value: &Value) -> impl Iterator<Item = u64> {
+        let from_value = self.by_value.range((value.clone(), 0, 0)..);
+        from_value
+            .take_while(move |(other, ..)| other == value)
+            .map(|(.., call)| *call)
+    }
+
+    /// Returns the enqueues that ended before a moment.
+    fn ended_before(&self, moment: u64) -> impl Iterator<Item = u64> {
+        self.by_end.range(..(moment, 0)).map(|(_, call)| *call)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -63,47 +101,37 @@ struct Empty {
 impl Fifo {
     /// Removes all values that may come out.
     fn settle(&mut self) {
-        while let Some((out, index)) = (0..self.outs.len()).find_map(|out| Some((out, self.free(&self.outs[out].1)?))) {
-            self.values.remove(index);
+        while let Some((out, call)) = (0..self.outs.len()).find_map(|out| Some((out, self.free(&self.outs[out].1)?))) {
+            self.values.remove(call);
             self.got.push(self.outs.remove(out));
         }
-        let now = self.now;
-        let left = || self.values.iter().filter(|value| value.end <= now);
-        let (count, last) = (left().count(), left().map(|value| value.end).max());
-        if count == 0 {
-            self.empty.clear();
-        }
-        for empty in &mut self.empty {
-            if last.is_some_and(|last| last < empty.call) {
-                empty.nearly = Some((count, self.takers));
-            }
+
+        let left = self.values.by_end.range(..=(self.now, u64::MAX));
+        let Some((last, _)) = left.clone().next_back() else {
+            return self.empty.clear();
+        };
+        for empty in self.empty.iter_mut().filter(|empty| *last < empty.call) {
+            // If there are more values than dequeues to take them, it does not matter how many.
+            empty.nearly = Some((left.clone().take(self.takers + 1).count(), self.takers));
         }
     }
 
-    /// Returns the index of a value that may come out; of equal ones, the one that went in first.
-    fn free(&self, value: &Value) -> Option<usize> {
-        let equal = (0..self.values.len()).filter(|index| self.values[*index].value == *value);
-        equal
-            .min_by_key(|index| self.values[*index].end)
-            .filter(|index| self.before(*index).next().is_none())
+    /// Returns the enqueue of a value that may come out; of equal ones, the one that went in first.
+    fn free(&self, value: &Value) -> Option<u64> {
+        let first = self.values.equal_to(value).next();
+        first.filter(|call| self.values.ended_before(*call).next().is_none())
     }
 
-    /// Returns the indexes of the values that had gone in before the one at `index` was requested to go in.
-    fn before(&self, index: usize) -> impl Iterator<Item = usize> {
-        let call = self.values[index].call;
-        (0..index).filter(move |other| self.values[*other].end < call)
-    }
-
-    /// Lets indeterminate dequeues remove the values at these indexes, except those that another dequeue returned.
-    fn take(&mut self, indexes: &[usize]) -> Result<(), StopReason> {
-        let got = |index: &&usize| self.outs.iter().any(|(_, out)| *out == self.values[**index].value);
-        let taken: Vec<usize> = indexes.iter().filter(|index| !got(index)).copied().collect();
+    /// Lets indeterminate dequeues remove the values of these enqueues, except those that another dequeue returned.
+    fn take(&mut self, calls: &[u64]) -> Result<(), StopReason> {
+        let got = |call: &u64| self.outs.iter().any(|(_, out)| *out == self.values.by_call[call].value);
+        let taken: Vec<u64> = calls.iter().copied().filter(|call| !got(call)).collect();
         if taken.len() > self.takers {
             return Err(self.stop());
         }
         self.takers -= taken.len();
-        for index in taken.iter().rev() {
-            self.values.remove(*index);
+        for call in taken {
+            self.values.remove(call);
         }
         for empty in &mut self.empty {
             empty.may_hold = true;
@@ -122,12 +150,10 @@ impl Fifo {
 
     /// Makes a value come out for the dequeue that was called at `call` and is ending.
     fn force_out(&mut self, call: u64, value: &Value) -> Result<(), StopReason> {
-        let equal: Vec<usize> = (0..self.values.len())
-            .filter(|index| self.values[*index].value == *value)
-            .collect();
+        let equal: Vec<u64> = self.values.equal_to(value).take(2).collect();
         match equal[..] {
             [] => {}
-            [index] => self.take(&self.before(index).collect::<Vec<_>>())?,
+            [enqueue] => self.take(&self.values.ended_before(enqueue).collect::<Vec<_>>())?,
             _ => return Err(StopReason::GivenUp),
         }
         if self.got.iter().any(|(other, _)| *other == call) {
@@ -142,8 +168,7 @@ impl Fifo {
 
     /// Makes the queue empty for a dequeue that found it empty and is ending.
     fn force_empty(&mut self, empty: &Empty) -> Result<(), StopReason> {
-        let is_left = |index: &usize| self.values[*index].end < empty.call;
-        let left: Vec<usize> = (0..self.values.len()).filter(is_left).collect();
+        let left: Vec<u64> = self.values.ended_before(empty.call).collect();
         match empty.nearly {
             _ if empty.may_hold => Err(StopReason::GivenUp),
             _ if self.takers == 0 => Err(self.stop()),
@@ -167,13 +192,9 @@ impl Object for Fifo {
         self.now = call;
         match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(StopReason::GivenUp)? {
             Passage::In(value) => {
-                self.repeats |= self.values.iter().any(|other| other.value == value);
+                self.repeats |= self.values.equal_to(&value).next().is_some();
                 self.repeats |= self.got.iter().any(|(_, other)| *other == value) || self.twice.contains(&value);
-                self.values.push(Waiting {
-                    value,
-                    call,
-                    end: entry.end.unwrap_or(u64::MAX),
-                });
+                self.values.insert(value, call, entry.end.unwrap_or(u64::MAX));
             }
             Passage::Out(Some(value)) => self.outs.push((call, value)),
             Passage::Out(None) => self.empty.push(Empty {
@@ -188,7 +209,7 @@ impl Object for Fifo {
     }
 
     fn end(&mut self, call: u64) -> Result<(), StopReason> {
-        if let Some(ended) = self.values.iter().find(|value| value.call == call) {
+        if let Some(ended) = self.values.by_call.get(&call) {
             self.now = ended.end;
         } else if let Some((_, value)) = self.outs.iter().find(|(other, _)| *other == call) {
             self.force_out(call, &value.clone())?;
@@ -202,6 +223,6 @@ impl Object for Fifo {
     }
 
     fn remembered(&self) -> usize {
-        self.values.len() + self.outs.len() + self.empty.len() + self.takers
+        self.values.by_call.len() + self.outs.len() + self.empty.len() + self.takers
     }
 }

@@ -24,6 +24,7 @@ mod certificate;
 mod cycles;
 mod decide;
 mod direct;
+mod estimate;
 mod findings;
 pub(crate) mod graph;
 mod groups;

@@ -102,6 +102,10 @@ impl Nodes {
         let mut seen: QuickMap<ProcessId, ()> = QuickMap::default();
         // A file without times lists one session after the other. They probably ran side by side, at a steady pace.
         if runs().all(|run| seen.insert(run[0], ()).is_none()) && 2 * seen.len() < processes.len() {
+            if processes.len() <= SHORT_SESSION_MAX * seen.len() {
+                let lengths: Vec<usize> = runs().map(<[ProcessId]>::len).collect();
+                return super::estimate::by_distances(&lengths, accesses);
+            }
             let fractions = |length: u64| (1..=length).map(move |position| (position << 32) / length);
             return runs().flat_map(|run| fractions(run.len() as u64)).collect();
         }
@@ -145,6 +149,9 @@ impl Nodes {
         }
     }
 }
+
+/// Average length of a session up to which its pace is too irregular to estimate times from.
+const SHORT_SESSION_MAX: usize = 200;
 
 /// Returns the position of an operation's completion, if it certainly took effect before that; `u64::MAX` otherwise.
 pub(super) fn ended(operation: &Operation) -> u64 {

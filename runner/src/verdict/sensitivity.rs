@@ -13,8 +13,9 @@ use crate::verdict::{caveat, measurement};
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;
 
-/// Time limit. The errors that were tried by then are reported.
-const TIME_MAX: Duration = Duration::from_secs(5);
+/// Time limit. The errors that were tried by then are reported. It leaves the last one time to finish within a second,
+/// and a build without optimization gets longer, so that it can try about as many.
+const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_000 } else { 600 });
 
 /// Most operations that are checked again, for all errors of one kind together. Each error is checked on its whole key.
 const OPERATIONS_MAX: usize = 200_000;
