@@ -10,6 +10,7 @@ mod findings;
 mod foreign;
 mod ignored_settings;
 mod manual;
+mod mappings;
 mod model;
 mod process_world;
 mod reference;

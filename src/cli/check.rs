@@ -13,7 +13,7 @@ use clap::Args;
 use tribunal_checker::transactions::LongHistory;
 use tribunal_checker::{CheckError, ConsistencyModel, HistoryVerdict, convergence, online, watches};
 use tribunal_history::import::guess::guess_own;
-use tribunal_history::import::{self, Format, Guess, Interpretation, ReadOptions, Stream};
+use tribunal_history::import::{self, Format, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
@@ -36,6 +36,7 @@ use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Stream
 use tribunal_runner::verdict::{counted, grouped};
 
 mod foreign;
+mod infer;
 mod initial;
 pub(super) mod mapping;
 mod model;
@@ -43,6 +44,7 @@ mod promised;
 mod transactions;
 
 use foreign::Origin;
+use infer::infer;
 use initial::{put_first, write_function};
 use mapping::Reading;
 use tribunal_history::import::Mapping;
@@ -54,6 +56,12 @@ pub struct CheckArgs {
     /// are detected automatically, also under gzip
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Check the files as one history, such as one file for each client. Their times must come from one clock
+    #[arg(long, conflicts_with = "follow")]
+    merge: bool,
+    /// With `merge`: the files after the first, once they are taken out of `files`.
+    #[arg(skip)]
+    merged_files: Vec<PathBuf>,
     /// Built-in specification to check against; see `tribunal list specifications` [default: that of the run, or
     /// inferred from the operations]
     #[arg(long, value_name = "NAME")]
@@ -111,6 +119,8 @@ impl CheckArgs {
         let mut options = ReadOptions::default();
         options.mapping = self.mapping_entries.clone();
         options.is_for_model = self.model.is_some();
+        options.merged_files.clone_from(&self.merged_files);
+        options.has_specification = self.spec.is_some() || self.model.is_some();
         // An export keeps the times as numbers.
         options.has_labels = self.export.format().is_none();
         options
@@ -119,6 +129,7 @@ impl CheckArgs {
     fn report_extras(&self) -> ReportExtras<'_> {
         let mut extras = ReportExtras::default();
         extras.mapping = self.mapping.as_deref();
+        extras.merged_files = &self.merged_files;
         extras
     }
 
@@ -159,6 +170,10 @@ pub fn run(mut args: CheckArgs) -> Exit {
         .as_deref()
         .map_or(Ok(()), require_specification)
         .map_err(usage)?;
+    if args.merge {
+        foreign::require_distinct_files(&args.files).map_err(usage)?;
+        args.merged_files = args.files.split_off(1);
+    }
     if let Some(format) = args.export.format() {
         let (history, _) = only(&args, "--export").map_err(usage)?;
         args.export
@@ -378,7 +393,11 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
             interpretation,
         };
         reading.require_certain(judgement.outcome, check_other).map_err(usage)?;
+        reading
+            .require_known_outcomes(&judgement, |finding| origin.rows(finding, inserted))
+            .map_err(usage)?;
     }
+    let lacks_sessions = origin.qualify_sessions(&mut judgement, is_loaded);
     origin.annotate(&mut judgement, inserted);
     let mut others = Vec::from_iter(check_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
@@ -401,6 +420,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
     let mut extras = args.report_extras();
     extras.sample = sample.as_deref();
+    extras.must_be_exercised = lacks_sessions;
     let (report, dir) = again::write_with(&args.runs_dir, &source, (&events, counted), checked, extras, policy)?;
     drop(watched);
     let is_unwritten = report
@@ -412,6 +432,9 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
             "hint: {} reads a value that it never writes; if that is the initial value, pass it to --initial",
             history.display()
         );
+    }
+    if manifest.is_none() && is_unwritten && args.files.len() > 1 {
+        status!("hint: if the files are parts of one history, such as one for each client, add --merge");
     }
     results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
@@ -553,11 +576,11 @@ fn read<'a>(
     let options = args.read_options();
     let mut stream = open(history, &options)?;
     let model = foreign::model(args.consistency, &stream, history)?;
-    let (origin, interpretation) = (Origin::of(&stream, history), stream.interpretation().cloned());
+    let (origin, interpretation) = (Origin::of(&stream, history, &options), stream.interpretation().cloned());
     let target = |specification| CheckTarget {
         specification,
         model,
-        origin,
+        origin: origin.clone(),
         interpretation,
     };
     let named = args
@@ -618,6 +641,11 @@ fn read<'a>(
                 (stream, events, can_stream) = (again(&stream)?, Vec::new(), false);
                 continue;
             }
+            // The engines for streams know only the order of events, which lacks that of a client's tied operations.
+            let fits_in_memory = stream.length().is_some_and(|length| length <= WHOLE_OPERATIONS_MAX);
+            if stream.has_ties() && fits_in_memory {
+                continue;
+            }
             let mut whole = again(&stream)?;
             let followed = match is_etcd(&specification) {
                 true => streamed::judge_etcd(&mut whole, &args.checker_options(limits, None))?,
@@ -628,7 +656,7 @@ fn read<'a>(
                     say_if_truncated(&whole, history);
                     return Ok((ReadHistory::Checked(streamed, None), target(specification), watched));
                 }
-                Followed::Violated(Some(key)) => {
+                Followed::Violated(Some(key)) if !fits_in_memory => {
                     let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
                     if counted.operations() > WHOLE_OPERATIONS_MAX {
                         return Ok((
@@ -638,7 +666,7 @@ fn read<'a>(
                         ));
                     }
                 }
-                Followed::Violated(None) | Followed::Open => {}
+                Followed::Violated(_) | Followed::Open => {}
             }
         }
     }
@@ -648,8 +676,8 @@ fn read<'a>(
     say_if_truncated(&stream, history);
     let specification = match named {
         Some(named) => named,
-        None if stream.format().is_own() => infer(guess_own(&events), &events, history)?,
-        None => infer(stream.guess().clone(), &events, history)?,
+        None if stream.format().is_own() => infer(guess_own(&events), &events, &origin)?,
+        None => infer(stream.guess().clone(), &events, &origin)?,
     };
     Ok((ReadHistory::Loaded(events, None), target(specification), watched))
 }
@@ -694,42 +722,6 @@ fn specification(workload: &str) -> String {
         .or(of_maelstrom.map(maelstrom::Kind::specification))
         .unwrap_or(workload)
         .to_owned()
-}
-
-/// Infers the specification from the operations.
-fn infer(guess: Guess, events: &[Event], history: &Path) -> anyhow::Result<String> {
-    let known: Vec<&str> = tribunal_checker::specifications()
-        .iter()
-        .map(|known| known.name)
-        .collect();
-    let could = match guess {
-        Guess::Certain(name) => return Ok(name.to_owned()),
-        // Without an operation nothing is tested, whatever the object is.
-        Guess::Ask(_) if !events.iter().any(|event| matches!(event, Event::Invoke(_))) => {
-            return Ok("cas-register".to_owned());
-        }
-        Guess::Ask(names) => names
-            .into_iter()
-            .filter(|name| known.contains(name))
-            .collect::<Vec<_>>(),
-    };
-    match could.as_slice() {
-        [] => bail!(
-            "{}: cannot infer the specification; pass --spec (see `{} list specifications`) or --model, or rename the \
-             functions with --mapping",
-            history.display(),
-            program()
-        ),
-        [one] => bail!(
-            "{}: the specification may be {one}; if so, pass --spec {one}",
-            history.display()
-        ),
-        [others @ .., last] => bail!(
-            "{}: the specification may be {} or {last}; choose one with --spec",
-            history.display(),
-            others.join(", ")
-        ),
-    }
 }
 
 /// Finds the history that the argument means, and the manifest beside it if there is one.

@@ -57,7 +57,13 @@ impl ExportArgs {
                 .with_context(cannot_convert)?;
         } else {
             let cannot_write = || format!("cannot write {}", to.display());
-            let mut output = OutputFile::create(to, &[from]).with_context(cannot_write)?;
+            let inputs: Vec<&Path> = options
+                .merged_files
+                .iter()
+                .map(PathBuf::as_path)
+                .chain([from])
+                .collect();
+            let mut output = OutputFile::create(to, &inputs).with_context(cannot_write)?;
             self.write_to(format, &mut stream, BufWriter::new(&mut output))
                 .with_context(cannot_convert)?;
             output.commit().with_context(cannot_write)?;

@@ -92,6 +92,10 @@ pub struct ReportExtras<'a> {
     pub model: Option<ModelResult>,
     /// The argument of `--mapping`, for the command that repeats the check.
     pub mapping: Option<&'a str>,
+    /// The other files of `--merge`, for the same command.
+    pub merged_files: &'a [PathBuf],
+    /// True if a property that was not exercised counts as insufficient coverage, whatever the specification.
+    pub must_be_exercised: bool,
 }
 
 /// Like [`write()`], with optional inputs.
@@ -119,15 +123,19 @@ pub fn write_with(
         .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
     let ok = counts.functions.iter().map(|count| count.ok).sum();
     let unseen = unseen(Some(&judgement));
+    let gap = judgement
+        .gap()
+        .map(|gap| format!("; not checked: {gap}"))
+        .unwrap_or_default();
     let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
     exercised::add_durability(source.specification, events, &mut properties, &mut findings);
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
     // has no watch or lock that worked.
     let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
-    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter"].contains(&source.specification);
+    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter", "kafka", "log"].contains(&source.specification);
     let is_required =
         source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
-    let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required);
+    let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required || extras.must_be_exercised);
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // Warn about few successful operations only if there were none.
     properties.extend(
@@ -183,9 +191,16 @@ pub fn write_with(
         "{command} {}",
         shell_word(&source.history.display().to_string())
     )];
+    if !extras.merged_files.is_empty() {
+        let files = extras
+            .merged_files
+            .iter()
+            .map(|file| shell_word(&file.display().to_string()));
+        draft.commands[0] += &format!(" {} --merge", files.collect::<Vec<_>>().join(" "));
+    }
     let headline = draft.headline(|| {
         let (operations, keys) = (plural(operations, "operation"), counted(partitions, "key"));
-        format!("{operations} {} on {keys}{unseen}{caveat}", model.adjective())
+        format!("{operations} {} on {keys}{unseen}{gap}{caveat}", model.adjective())
     });
     let mut report = draft.finish(policy, headline);
     super::write_report(&mut report, &dir, events, &[])

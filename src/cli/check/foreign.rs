@@ -2,12 +2,13 @@
 //! and lines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context as _, anyhow, bail};
 use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options};
-use tribunal_history::import::{self, EventPositions, Stream};
-use tribunal_history::text::listed;
+use tribunal_history::import::edn::Position;
+use tribunal_history::import::{self, EventPositions, ReadOptions, Stream};
+use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
 use tribunal_reports::shell_word;
@@ -71,36 +72,121 @@ pub fn require_one_lock(
     Ok(())
 }
 
+/// Returns an error unless the arguments of `--merge` are different files.
+pub fn require_distinct_files(files: &[PathBuf]) -> anyhow::Result<()> {
+    let mut seen = BTreeSet::new();
+    for file in files {
+        if file.is_dir() || file == Path::new("-") {
+            bail!(
+                "{}: --merge takes files, not directories or standard input",
+                file.display()
+            );
+        }
+        if !seen.insert(
+            file.canonicalize()
+                .with_context(|| format!("cannot read {}", file.display()))?,
+        ) {
+            bail!("{}: pass each file to --merge only once", file.display());
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if a model constrains the order of each client's operations, but not real time.
+fn is_about_sessions(model: ConsistencyModel) -> bool {
+    model.nearest().is_weaker() || model == ConsistencyModel::Causal || model.name().starts_with("strong-session-")
+}
+
 /// Most lines that a finding lists.
 const LINES_MAX: usize = 12;
 
 /// The file that events came from, for messages in its own terms.
+#[derive(Clone)]
 pub struct Origin<'a> {
     history: &'a Path,
     positions: EventPositions,
     /// See [`Stream::origins`].
     clients: BTreeMap<ProcessId, ProcessId>,
+    options: ReadOptions,
+    lacks_clients: bool,
+    has_ties: bool,
+    overlaps: usize,
 }
 
 impl<'a> Origin<'a> {
-    pub fn of(stream: &Stream, history: &'a Path) -> Self {
+    pub fn of(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
         let (positions, clients) = (stream.positions(), stream.origins());
         Self {
             history,
             positions,
             clients,
+            options: options.clone(),
+            lacks_clients: stream.lacks_clients(),
+            has_ties: stream.has_ties(),
+            overlaps: stream.overlaps(),
         }
     }
 
     /// Adds the file and the position to an error. `inserted` is the number of events that were put before the file's.
     pub fn locate(&self, error: CheckError, inserted: u64) -> anyhow::Error {
         let seq = error.event().and_then(|seq| seq.0.checked_sub(inserted)).map(Seq);
+        anyhow!(error).context(format!("{}: cannot be checked", self.place(seq)))
+    }
+
+    /// Returns the file, with the line and the column of an event if they are known.
+    pub fn place(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
             let of_row = self.positions.iter().find(|(other, _)| *other == seq);
             of_row.map(|(_, at)| at).or_else(|| import::position(self.history, seq))
         });
-        let position = position.map_or_else(String::new, |position| format!(":{position}"));
-        anyhow!(error).context(format!("{}{position}: cannot be checked", self.history.display()))
+        match position.map(|at| self.options.locate(self.history, at)) {
+            Some((file, at)) => format!("{}:{at}", file.display()),
+            None => self.history.display().to_string(),
+        }
+    }
+
+    /// Returns the positions of the rows that complete a finding's operations.
+    pub fn rows(&self, finding: &Finding, inserted: u64) -> Vec<Position> {
+        let ends: BTreeSet<u64> = finding
+            .operations
+            .iter()
+            .filter_map(|one| one.completed?.0.checked_sub(inserted))
+            .collect();
+        self.positions
+            .iter()
+            .filter(|(seq, _)| ends.contains(&seq.0))
+            .map(|(_, at)| at)
+            .collect()
+    }
+
+    /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
+    /// its model untested.
+    pub fn qualify_sessions(&self, verdict: &mut HistoryVerdict, is_loaded: bool) -> bool {
+        let is_pass = verdict.outcome == Outcome::Pass;
+        if !is_about_sessions(verdict.model()) {
+            if is_pass && self.has_ties && !is_loaded && verdict.consistency == Consistency::Linearizable {
+                verdict.add_gap("the order of a client's operations with equal times");
+            }
+            return false;
+        }
+
+        if self.lacks_clients && is_pass {
+            verdict.outcome = Outcome::Vacuous;
+            verdict.detail = format!(
+                "the file does not say which client ran each operation, so {} was not tested; name the field with \
+                 --mapping 'fields.NAME=\"client\"'",
+                verdict.model()
+            );
+            return true;
+        }
+
+        if is_pass && self.overlaps > 0 {
+            verdict.add_gap(&format!(
+                "the order across {} in which a client's operations overlap",
+                plural(self.overlaps, "place")
+            ));
+        }
+        false
     }
 
     /// Keeps a client the owner of its reentrant locks after it continued as another process.
@@ -138,6 +224,14 @@ impl<'a> Origin<'a> {
             .filter_map(|one| one.invoked.0.checked_sub(inserted))
             .collect();
         let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
+        if !self.options.merged_files.is_empty() {
+            let places = rows.map(|(_, at)| self.options.locate(self.history, at));
+            let places = places.map(|(file, at)| format!("{}:{}", file.display(), at.line));
+            return (1..=LINES_MAX)
+                .contains(&starts.len())
+                .then(|| format!("The operations start at {}.", listed(places)));
+        }
+
         let lines: BTreeSet<usize> = rows.map(|(_, at)| at.line).collect();
         let is_needed = !moment(finding.time_ns).starts_with("line") && (2..=LINES_MAX).contains(&lines.len());
         is_needed.then(|| format!("The operations start on lines {} of the file.", listed(lines)))

@@ -4,8 +4,10 @@ use std::path::Path;
 use std::{fs, iter};
 
 use anyhow::{Context as _, anyhow, bail};
-use tribunal_history::Outcome;
+use tribunal_checker::HistoryVerdict;
+use tribunal_history::import::edn::Position;
 use tribunal_history::import::{Ambiguity, Interpretation, Mapping, ReadOptions, Stream};
+use tribunal_history::{Finding, Outcome};
 
 use super::open_quietly;
 
@@ -100,9 +102,28 @@ impl Reading<'_> {
         Ok(())
     }
 
+    /// Returns an error if every finding has an operation whose outcome may be in an ignored field. `rows` returns the
+    /// rows of a finding's operations.
+    pub fn require_known_outcomes(
+        &self,
+        verdict: &HistoryVerdict,
+        rows: impl Fn(&Finding) -> Vec<Position>,
+    ) -> anyhow::Result<()> {
+        let questions = verdict
+            .findings
+            .iter()
+            .map(|finding| self.interpretation.ignored_outcome(&rows(finding)));
+        match questions.collect::<Option<Vec<_>>>().as_deref() {
+            Some([first, ..]) => Err(self.reject(first, "If it is not, the operation is part of a violation")),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the error that asks for a mapping.
     pub fn reject(&self, ambiguity: &Ambiguity, reason: &str) -> anyhow::Error {
-        let (history, at, problem) = (self.history.display(), ambiguity.position(), ambiguity.problem());
+        let (history, at) = self.options.locate(self.history, ambiguity.position());
+        let history = history.display();
+        let problem = ambiguity.problem();
         anyhow!(
             "{history}:{at}: {problem}. {reason}.\n{}",
             self.interpretation.template()

@@ -45,7 +45,7 @@ pub(super) fn check(
     let (loaded, mut result) = checker.settle(first).map_err(usage)?;
     say_how_read(&loaded.stream, &history);
     checker.require_certain(&loaded, &result).map_err(usage)?;
-    Origin::of(&loaded.stream, &history).annotate(&mut result.judgement, 0);
+    Origin::of(&loaded.stream, &history, &loaded.options).annotate(&mut result.judgement, 0);
     let source = Source {
         history: &history,
         specification: args.model.as_deref().unwrap_or_default(),
@@ -108,7 +108,7 @@ impl ModelChecker<'_> {
         let result = self
             .model
             .judge(&loaded.events, &self.options(), !self.args.no_sensitivity);
-        result.map_err(|error| Origin::of(&loaded.stream, self.history).locate(error, 0))
+        result.map_err(|error| Origin::of(&loaded.stream, self.history, &loaded.options).locate(error, 0))
     }
 
     /// Checks the history, and lets the model settle what its functions are called and which values they have. Only
@@ -148,6 +148,8 @@ impl ModelChecker<'_> {
             let reason = format!("Taking it for the output failed: {}", result.judgement.detail);
             return Err(reading.reject(ambiguity, reason.trim_end().trim_end_matches('.')));
         }
+        let origin = Origin::of(&loaded.stream, self.history, &loaded.options);
+        reading.require_known_outcomes(&result.judgement, |finding| origin.rows(finding, 0))?;
         reading.require_certain(result.judgement.outcome, |mut stream| {
             let result = self.model.judge(&stream.read_all().ok()?, &self.options(), false);
             Some(result.ok()?.judgement.outcome)

@@ -3,7 +3,6 @@
 use tribunal_checker::Options;
 use tribunal_checker::transactions::LongHistory;
 use tribunal_history::Event;
-use tribunal_history::binary::Batch;
 use tribunal_history::import::{ImportError, Stream};
 use tribunal_history::view::ValueView;
 use tribunal_reports::Counting;
@@ -23,22 +22,8 @@ pub fn check(
         counting: Counting::default(),
         end_ns: 0,
     };
-    let mut is_accepted = first.iter().all(|event| feed.add(event, None));
-    if let Some(reader) = stream.binary() {
-        // Copying the steps of each event into a tree of values would take longer than checking them.
-        let mut batch = Batch::default();
-        reader.next_batch(&mut batch)?;
-        while is_accepted && !batch.is_empty() {
-            is_accepted = batch
-                .events_and_values()
-                .all(|(event, steps)| feed.add(&event, Some(steps)));
-            reader.next_batch(&mut batch)?;
-        }
-    } else {
-        while is_accepted && let Some(event) = stream.next_event()? {
-            is_accepted = feed.add(&event, None);
-        }
-    }
+    let is_accepted = first.iter().all(|event| feed.add(event, None))
+        && stream.all_transactions(&mut |event, steps| feed.add(event, steps))?;
     Ok(is_accepted.then(|| feed.finish(options)).flatten())
 }
 

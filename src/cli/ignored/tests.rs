@@ -20,7 +20,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("merge", "out resume baseline only-new fail-on json"),
     (
         "check",
-        "model mapping initial no-sensitivity follow export out key after",
+        "merge model mapping initial no-sensitivity follow export out key after",
     ),
     ("maelstrom node", "workload wrong"),
     (

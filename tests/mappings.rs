@@ -1,0 +1,135 @@
+//! The questions that `tribunal check` asks about a file, and `--merge`.
+
+use std::fs;
+use std::process::Command;
+
+/// Runs `tribunal check` in a directory with these files. Returns its exit code and all of its output.
+fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (name, content) in files {
+        fs::write(directory.path().join(name), content).expect("written");
+    }
+
+    let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+    command
+        .current_dir(&directory)
+        .args(["check", "--no-sensitivity"])
+        .args(arguments.split(' '));
+    let output = command.output().expect("the binary runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().expect("it exits"), text)
+}
+
+#[track_caller]
+fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &str) {
+    let (actual, text) = check(files, arguments);
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(actual == code && text.contains(phrase), "exit code {actual}: {text}");
+}
+
+#[test]
+fn printed_mapping_settles_in_one_round() {
+    let mut many_errors = "client,op,key,value,start,end,error\n0,put,x,1,0,5,\n0,get,x,1,6,7,\n".to_owned();
+    many_errors.extend((10..200).map(|time| format!("1,get,x,,{time},{time},proposal {time} dropped\n")));
+    let contradiction = include_str!("data/histories/rejected-timeout.csv");
+    let ignored_column = include_str!("data/histories/unknown-outcome.csv");
+
+    for (history, answer, expected) in [
+        (many_errors.as_str(), "info", 0),
+        (&many_errors, "absent", 1),
+        (contradiction, "info", 0),
+        (contradiction, "fail", 1),
+        (ignored_column, "error", 0),
+        (ignored_column, "ignore", 1),
+        (include_str!("data/histories/omitted-flag.jsonl"), "info", 0),
+    ] {
+        let (code, text) = check(&[("h", history)], "h --mapping outcomes.ErrEarlier='fail'");
+        assert_eq!(code, 64, "{text}");
+
+        let printed = &text[text.find("[fields]").expect("a mapping")..];
+        assert!(printed.contains("ErrEarlier = \"fail\""), "{printed}");
+        assert_eq!(printed.matches("\"?\"").count(), 1, "{printed}");
+
+        let mapping = printed.replace('?', answer);
+        let files = [("h", history), ("m.toml", &mapping)];
+        assert_result(
+            &files,
+            "h --mapping m.toml",
+            expected,
+            "match nothing: outcomes.\"ErrEarlier\"",
+        );
+    }
+}
+
+#[test]
+fn default_for_errors_leaves_timeouts_indeterminate() {
+    for (error, code, verdict) in [("E17", 1, "FAIL"), ("request timed out", 0, "PASS")] {
+        let history = format!("client,op,key,value,start,end,error\n1,put,x,1,0,5,{error}\n2,get,x,1,6,7,\n");
+        assert_result(&[("h", &history)], "h --mapping outcomes.'*'='fail'", code, verdict);
+    }
+}
+
+#[test]
+fn merged_files_keep_their_clients_apart() {
+    let table = |row| format!("client,op,key,value,start,end\n{row}\n");
+    let writer = table("1,put,x,1,0,10");
+    for (reader, flags, code, phrase) in [
+        (table("1,get,x,1,20,30"), "", 1, "add --merge"),
+        (table("1,get,x,1,20,30"), " --merge", 0, "client 1 is 1 in b"),
+        (table("1,get,x,,20,30"), " --merge", 1, "stale read"),
+        (table("1,get,x,,10,30"), " --merge", 0, "PASS"),
+        (
+            table("1,get,x,,20,30"),
+            " --merge --consistency read-your-writes",
+            0,
+            "PASS",
+        ),
+        (
+            table("1,get,x,1,30,20"),
+            " --merge",
+            64,
+            "b:2:1: the operation ends before it starts",
+        ),
+        (
+            table("1,get,x,1,1714557600000,1714557600005"),
+            " --merge",
+            64,
+            "shared clock",
+        ),
+        (table("1,get,x,1,20,30"), " --merge a", 64, "only once"),
+    ] {
+        assert_result(&[("a", &writer), ("b", &reader)], &format!("a b{flags}"), code, phrase);
+    }
+
+    let untimed = "[0 :invoke :write 1]\n[0 :ok :write 1]\n";
+    assert_result(
+        &[("a", untimed), ("b", untimed)],
+        "a b --merge",
+        64,
+        "a:1:1: this row has no time",
+    );
+}
+
+#[test]
+fn messages_name_what_was_not_understood_or_checked() {
+    for (rows, code, phrase) in [
+        (
+            "1,write,1,0,1,ok\n1,read,1,2,3,ok\n1,scan,,4,5,ok",
+            64,
+            "h:4:1: cannot infer the specification; none has the function \"scan\"",
+        ),
+        (
+            "1,enqueue,1,0,1,ok\n1,dequeue,,2,3,timeout\n2,drain,[],4,5,ok",
+            0,
+            "not checked: 1 value",
+        ),
+        ("\"a\nb\",write,1,0,1,ok\n2,read,1,2,3,ok", 0, "is a\\nb"),
+    ] {
+        assert_result(
+            &[("h", &format!("client,op,value,start,end,status\n{rows}\n"))],
+            "h",
+            code,
+            phrase,
+        );
+    }
+}
