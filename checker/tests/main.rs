@@ -3,6 +3,7 @@
 
 mod brought;
 mod check;
+mod definitions;
 mod differential;
 mod direct;
 mod durability;

@@ -1,0 +1,107 @@
+//! Eventually consistent sets, counters and registers.
+
+use itertools::Itertools as _;
+use serde_json::{Value, json};
+use tribunal_checker::generate::Draw;
+use tribunal_history::Ending;
+
+use super::sessions::fill_register;
+use super::{Row, assert_agreement, of, push_final, schedule};
+
+/// Returns the state after some additions.
+type Apply = fn(&[&Row]) -> Value;
+
+fn with_final_reads(draw: &mut Draw, write: &'static str) -> Vec<Row> {
+    let mut rows = schedule(draw, 5, [write, "read"]);
+    for _ in 0..=draw.below(2) {
+        push_final(&mut rows, draw.below(3), "read");
+    }
+    rows
+}
+
+fn additions(draw: &mut Draw, apply: Apply) -> Vec<Row> {
+    let mut rows = with_final_reads(draw, "add");
+    for row in &mut rows {
+        row.value = json!([10, -3, 4, 20, 7][row.id % 5]);
+    }
+
+    let adds = of(&rows, "add").cloned().collect_vec();
+    for read in rows.iter_mut().filter(|row| row.function == "read") {
+        let is_seen = |add: &&Row| {
+            draw.percent(match add.ending {
+                _ if !add.may_be_visible_to(read) => 10,
+                Ending::Ok => 90,
+                _ => 50,
+            })
+        };
+        read.value = apply(&adds.iter().filter(is_seen).collect_vec());
+    }
+    rows
+}
+
+/// Returns true if each read shows a subset of the additions, which for a final read has all acknowledged ones.
+fn loses_nothing(rows: &[Row], apply: Apply) -> bool {
+    let acknowledged = of(rows, "add").filter(|add| add.is_ok()).count();
+    of(rows, "read").filter(|read| read.is_ok()).all(|read| {
+        let mut subsets = of(rows, "add").filter(|add| add.may_be_visible_to(read)).powerset();
+        subsets.any(|subset| {
+            let is_complete = subset.iter().filter(|add| add.is_ok()).count() == acknowledged;
+            apply(&subset) == read.value && (is_complete || !read.is_final)
+        })
+    })
+}
+
+fn final_reads_agree(rows: &[Row]) -> bool {
+    rows.iter().filter(|row| row.is_final).map(|row| &row.value).all_equal()
+}
+
+fn assert_both_agree(of_maelstrom: &str, eventual: &str, apply: Apply) {
+    assert_agreement(
+        |draw| additions(draw, apply),
+        &[
+            (of_maelstrom, None, &|rows| loses_nothing(rows, apply)),
+            (eventual, None, &|rows| {
+                loses_nothing(rows, apply) && final_reads_agree(rows)
+            }),
+        ],
+    );
+}
+
+#[test]
+fn eventual_sets_match_their_definition() {
+    assert_both_agree("g-set", "eventual-set", |adds| {
+        adds.iter().map(|add| add.value.clone()).collect()
+    });
+}
+
+#[test]
+fn eventual_counters_match_their_definition() {
+    assert_both_agree("pn-counter", "eventual-counter", |adds| {
+        json!(adds.iter().filter_map(|add| add.value.as_i64()).sum::<i64>())
+    });
+}
+
+#[test]
+fn eventual_registers_match_their_definition() {
+    let generate = |draw: &mut Draw| {
+        let mut rows = with_final_reads(draw, "write");
+        fill_register(&mut rows, draw);
+        rows
+    };
+    let is_valid = |rows: &[Row]| {
+        let is_written =
+            |read: &Row| of(rows, "write").any(|write| write.value == read.value && write.may_be_visible_to(read));
+        let last = &rows[rows.len() - 1].value;
+        let supersedes = |write: &Row| {
+            last.is_null()
+                || rows
+                    .iter()
+                    .any(|seen| seen.value == *last && seen.precedes_in_session(write))
+        };
+
+        of(rows, "read").all(|read| !read.is_ok() || read.value.is_null() || is_written(read))
+            && final_reads_agree(rows)
+            && !of(rows, "write").any(|write| write.is_ok() && write.value != *last && supersedes(write))
+    };
+    assert_agreement(generate, &[("eventual-register", None, &is_valid)]);
+}
