@@ -17,6 +17,14 @@ use tribunal_history::import::{self, Format, Interpretation, ReadOptions, Stream
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
+use tribunal_reports::shell_word;
+use tribunal_runner::again::{self, ReportExtras, Source};
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::STAMP;
+use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
+use tribunal_runner::verdict::{counted, grouped};
+use tribunal_runner::{ExternalModel, run_dir};
 use tribunal_workload::{Workload, maelstrom};
 
 use super::exit::{Exit, Fatal, usage};
@@ -25,15 +33,6 @@ use super::follow::Follow;
 use super::limits::{Limit, Limits, Watched};
 use super::values::{positive_duration, size, value};
 use super::{results, say_if_slow, terminal};
-use tribunal_reports::shell_word;
-use tribunal_runner::ExternalModel;
-use tribunal_runner::again::{self, ReportExtras, Source};
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
-use tribunal_runner::program::program;
-use tribunal_runner::run_dir;
-use tribunal_runner::run_dir::STAMP;
-use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
-use tribunal_runner::verdict::{counted, grouped};
 
 mod foreign;
 mod infer;
@@ -48,6 +47,8 @@ use infer::infer;
 use initial::{put_first, write_function};
 use mapping::Reading;
 use tribunal_history::import::Mapping;
+use tribunal_runner::outcome;
+use tribunal_runner::settings::CoverageFlags;
 
 /// Flags of `tribunal check`.
 #[derive(Clone, Debug, Args)]
@@ -95,6 +96,8 @@ pub struct CheckArgs {
     /// Skip the sensitivity test, which adds errors to a valid history and counts how many the checker finds
     #[arg(hide_short_help = true, long)]
     no_sensitivity: bool,
+    #[command(flatten)]
+    coverage: CoverageFlags,
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
@@ -129,6 +132,7 @@ impl CheckArgs {
     fn report_extras(&self) -> ReportExtras<'_> {
         let mut extras = ReportExtras::default();
         extras.mapping = self.mapping.as_deref();
+        extras.coverage = Some(&self.coverage);
         extras.merged_files = &self.merged_files;
         extras
     }
@@ -189,6 +193,7 @@ pub fn run(mut args: CheckArgs) -> Exit {
             specification: specification.as_deref(),
             json: args.json,
             policy: &policy,
+            coverage: &args.coverage,
         };
         return follow.run(&history).map_err(usage);
     }
@@ -207,8 +212,8 @@ pub fn run(mut args: CheckArgs) -> Exit {
         };
         let (rank, code) = match checked.map_err(Fatal::report) {
             Ok((outcome, code)) => (rank(outcome), code),
-            Err(EXIT_USAGE) => (5, EXIT_USAGE),
-            Err(code) => (4, code),
+            Err(EXIT_USAGE) => (INVALID_INPUT, EXIT_USAGE),
+            Err(code) => (rank(RunOutcome::HarnessError), code),
         };
         worst = worse(worst, (rank, code));
     }
@@ -299,15 +304,12 @@ fn say_how_read(stream: &Stream, path: &Path) {
     }
 }
 
-/// Returns the rank of an outcome: a violation is worst, then an input that cannot be read, then an exhausted budget.
-fn rank(outcome: RunOutcome) -> u8 {
-    match outcome {
-        RunOutcome::Violation => 6,
-        RunOutcome::HarnessError => 4,
-        RunOutcome::InsufficientCoverage | RunOutcome::Interrupted => 3,
-        RunOutcome::Inconclusive => 2,
-        RunOutcome::Pass => 1,
-    }
+/// The rank of an input that cannot be read. Only a violation is worse.
+const INVALID_INPUT: u8 = rank(RunOutcome::Violation) - 1;
+
+/// Returns the rank of an outcome, with room for [`INVALID_INPUT`], and for 0 before the first file.
+const fn rank(result: RunOutcome) -> u8 {
+    outcome::rank(result) * 2 + 1
 }
 
 /// Returns the verdict for the worst of several histories.

@@ -11,8 +11,10 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::time::moment;
 use tribunal_history::{Declared, Ending, EventView, FollowedSummary};
 use tribunal_reports::{grouped, plural, shell_word};
+use tribunal_runner::again::needs_observation;
 use tribunal_runner::outcome::{ExitPolicy, of_counts};
 use tribunal_runner::program::program;
+use tribunal_runner::settings::CoverageFlags;
 use tribunal_runner::verdict::counted;
 
 use super::{output, terminal};
@@ -26,6 +28,8 @@ pub struct Follow<'a> {
     pub json: bool,
     /// The policy for the exit code.
     pub policy: &'a ExitPolicy,
+    /// The gaps that a pass may have.
+    pub coverage: &'a CoverageFlags,
 }
 
 impl Follow<'_> {
@@ -75,7 +79,12 @@ impl Follow<'_> {
             self.print_status(&violation);
         }
         let followed = follow.followed();
-        let outcome = of_counts(done, violations, followed.given_up);
+        let witnesses = if needs_observation(done, self.coverage) {
+            followed.reads
+        } else {
+            done
+        };
+        let outcome = of_counts(witnesses, violations, followed.given_up);
         self.conclude(path, specification, outcome, violations, &followed);
         Ok(self.policy.code(outcome))
     }
@@ -124,7 +133,7 @@ impl Follow<'_> {
         let result = match outcome {
             RunOutcome::Violation => "not linearizable",
             RunOutcome::Inconclusive => "no violation found",
-            RunOutcome::InsufficientCoverage => "no operation succeeded",
+            RunOutcome::InsufficientCoverage => "no operation observed a value",
             _ => "linearizable",
         };
         let (operations, keys) = (plural(followed.operations, "operation"), counted(followed.keys, "key"));

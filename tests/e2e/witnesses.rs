@@ -172,3 +172,22 @@ fn old_results_do_not_pass_a_store_that_no_longer_starts() {
     tribunal(dir, 0, "merge shard/previous/1");
     assert!(tribunal(dir, 4, "merge shard/previous/1 shard").contains("different versions"));
 }
+
+#[test]
+fn check_does_not_pass_a_history_of_only_writes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write =
+        |value| ["invoke", "ok"].map(|kind| format!("{{:process 0, :type :{kind}, :f :write, :value {value}}}\n"));
+    fs::write(
+        dir.path().join("writes.edn"),
+        String::from_iter((0..30).flat_map(write)),
+    )
+    .expect("written");
+    for check in [
+        "check --spec register writes.edn",
+        "check --spec register --follow writes.edn",
+    ] {
+        tribunal(dir.path(), 3, check);
+        tribunal(dir.path(), 0, &format!("{check} --allow-untested exercised"));
+    }
+}

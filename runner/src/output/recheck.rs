@@ -13,12 +13,22 @@ use tribunal_reports::{plural, shell_word};
 use crate::checks::exercised;
 use crate::checks::streamed::HistoryCounts;
 use crate::config::model::ModelResult;
+use crate::config::settings::CoverageFlags;
 use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
 use crate::support::program::program;
 use crate::support::{counted, grouped};
 use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::untested::{Gap, allow};
 use crate::verdict::{caveat, consistent, sensitivity, tested, unseen};
+
+/// Number of operations below which a history is taken for an example, which may pass without observing a value.
+const SHORT_HISTORY: u64 = 20;
+
+/// Returns true if an imported history with this many operations passes only if one of them has observed a value.
+pub fn needs_observation(operations: u64, flags: &CoverageFlags) -> bool {
+    operations >= SHORT_HISTORY && !flags.allow_untested.contains(&Gap::Exercised)
+}
 
 /// The source of a history.
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +106,8 @@ pub struct ReportExtras<'a> {
     pub merged_files: &'a [PathBuf],
     /// True if a property that was not exercised counts as insufficient coverage, whatever the specification.
     pub must_be_exercised: bool,
+    /// The gaps that a pass may have.
+    pub coverage: Option<&'a CoverageFlags>,
 }
 
 /// Like [`write()`], with optional inputs.
@@ -135,7 +147,14 @@ pub fn write_with(
     let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter", "kafka", "log"].contains(&source.specification);
     let is_required =
         source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
-    let not_exercised = exercised::property(&properties, &[], None).filter(|_| is_required || extras.must_be_exercised);
+    let is_required = is_required || extras.must_be_exercised || counts.operations() >= SHORT_HISTORY;
+    let mut not_exercised = exercised::property(&properties, &[], None);
+    let allowed = extras.coverage.map_or(&[][..], |flags| &flags.allow_untested);
+    allow(
+        if is_required { allowed } else { &[Gap::Exercised] },
+        not_exercised.as_mut_slice(),
+    );
+
     properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
     // Warn about few successful operations only if there were none.
     properties.extend(

@@ -50,15 +50,20 @@ fn contribution(property: &Property) -> Option<RunOutcome> {
 
 /// Returns the outcome of several tests, each of which has to pass. Without any, nothing was tested.
 pub fn combine(outcomes: impl IntoIterator<Item = RunOutcome>) -> RunOutcome {
-    let worst = outcomes.into_iter().max_by_key(|outcome| match outcome {
+    let worst = outcomes.into_iter().max_by_key(|outcome| rank(*outcome));
+    worst.unwrap_or(RunOutcome::InsufficientCoverage)
+}
+
+/// Returns a number that is higher for an outcome that takes precedence.
+pub const fn rank(outcome: RunOutcome) -> u8 {
+    match outcome {
         RunOutcome::Pass => 0,
         RunOutcome::Inconclusive => 1,
         RunOutcome::InsufficientCoverage => 2,
         RunOutcome::Interrupted => 3,
         RunOutcome::HarnessError => 4,
         RunOutcome::Violation => 5,
-    });
-    worst.unwrap_or(RunOutcome::InsufficientCoverage)
+    }
 }
 
 /// Returns the outcome of a check that has only counts. `observations` could have shown a violation.
