@@ -282,7 +282,7 @@ impl LinearizedPartition<'_> {
             let found = match mutation {
                 Mutation::StaleRead => self.stale(index, before, &state, &past, begin),
                 Mutation::LostAcknowledgement if state != *before && self.entry(index).is_required() => {
-                    Some(self.replayed(index + 1, before.clone(), state.clone()))
+                    self.replayed(index + 1, before.clone(), state.clone(), budget)
                 }
                 Mutation::DuplicatedEffect if state != *before && self.entry(index).is_required() => {
                     self.duplicate_operation(index, state.clone(), budget)
@@ -340,19 +340,22 @@ impl LinearizedPartition<'_> {
             let mut twice = state.clone();
             twice.invoke(again);
             if twice != state {
-                return Some(self.replayed(later + 1, twice, state));
+                return self.replayed(later + 1, twice, state, budget);
             }
         }
         None
     }
 
     /// Returns the entries with the results that clients would have got from `index` on if the object had held `other`
-    /// instead of `state`, until the two are equal again.
-    fn replayed(&self, index: usize, mut other: Erased, mut state: Erased) -> Vec<Entry> {
+    /// instead of `state`, until the two are equal again. `None` if the time runs out.
+    fn replayed(&self, index: usize, mut other: Erased, mut state: Erased, budget: &Budget) -> Option<Vec<Entry>> {
         let mut entries = self.partition.to_vec();
         for &at in &self.order[index.min(self.order.len())..] {
             if other == state {
                 break;
+            }
+            if budget.reached(0).is_some() {
+                return None;
             }
             let entry = &self.partition.entries[at as usize];
             entry.step(&mut state);
@@ -367,7 +370,7 @@ impl LinearizedPartition<'_> {
                 }
             }
         }
-        entries
+        Some(entries)
     }
 }
 

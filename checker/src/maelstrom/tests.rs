@@ -265,6 +265,16 @@ fn a_listed_offset_must_not_skip_uncommitted_messages() {
 }
 
 #[test]
+fn offsets_may_be_strings() {
+    for offset in [r#"{"offset":"4"}"#, r#"{"offset":"4.0"}"#] {
+        assert_eq!(
+            checked::<Kafka>(&[FIRST, (1, "send", SECOND.2, Ok, offset), BOTH]),
+            PASS
+        );
+    }
+}
+
+#[test]
 fn logs_may_be_in_jepsens_form() {
     let send = (
         1,

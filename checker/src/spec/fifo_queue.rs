@@ -124,6 +124,11 @@ impl Recorded for FifoQueue {
         *op == Op::Dequeue
     }
 
+    /// Each operation has only one possible result, so there is no need to try it on a copy of the state.
+    fn corrected(&mut self, op: &Op, recorded: &Ret) -> Option<Ret> {
+        Some(self.invoke(op)).filter(|ret| ret != recorded)
+    }
+
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         let (Op::Dequeue, Ret::Out(out)) = (op, ret) else {
             return None;

@@ -149,6 +149,11 @@ impl Recorded for Set {
         }
     }
 
+    /// Each operation has only one possible result, so there is no need to try it on a copy of the state.
+    fn corrected(&mut self, op: &Op, recorded: &Ret) -> Option<Ret> {
+        Some(self.invoke(op)).filter(|ret| ret != recorded)
+    }
+
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         let (Op::Read, Ret::Elements(seen)) = (op, ret) else {
             return None;

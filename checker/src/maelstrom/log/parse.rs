@@ -101,18 +101,28 @@ fn by_log<'a>(operation: &Operation, value: &'a Value) -> Vec<(String, &'a Value
     }
 }
 
+/// Parses an offset. JavaScript clients write it as a string, and a data frame with empty cells as `4.0`.
+fn parse_offset(offset: &Value) -> Option<i64> {
+    match offset {
+        Value::Text(text) => text.strip_suffix(".0").unwrap_or(text).parse().ok(),
+        other => other.as_int(),
+    }
+}
+
 /// Returns the field `offsets` of an input or an output.
 fn offsets(operation: &Operation, value: &Value) -> Option<BTreeMap<String, i64>> {
     let entries = given(value, "offsets")
         .into_iter()
         .flat_map(|offsets| by_log(operation, offsets));
-    entries.map(|(key, offset)| Some((key, offset.as_int()?))).collect()
+    entries
+        .map(|(key, offset)| Some((key, parse_offset(offset)?)))
+        .collect()
 }
 
 fn record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
     let [offset, message] = list(pair)?.as_array()?;
     Some(Record {
-        offset: offset.as_int()?,
+        offset: parse_offset(offset)?,
         message,
         by,
     })
@@ -168,7 +178,7 @@ impl<'a> Logs<'a> {
                 let log = self.log(log_name(key(operation)));
                 log.sends.push((message, operation));
                 if fields.is_done() {
-                    let offset = output.get("offset").and_then(Value::as_int);
+                    let offset = output.get("offset").and_then(parse_offset);
                     let offset = offset.ok_or_else(|| fields.wrong_output("an output with \"offset\", an integer"))?;
                     log.acknowledged.push(Record {
                         offset,
