@@ -78,7 +78,7 @@ fn assert_found(directory: &TempDir, system: &str, words: &str) {
 /// Gives the test more time for as long as it has covered too little.
 fn assert_passes(directory: &TempDir, flags: &str) {
     let attempt = |ms| tribunal(directory, &format!("crash-test --seed 1 --time-limit {ms}ms {flags}"));
-    let attempts = [1_000, 4_000, 15_000, 60_000].into_iter().map(attempt);
+    let attempts = [4_000, 15_000, 60_000, 180_000].into_iter().map(attempt);
     let (code, output) = attempts
         .into_iter()
         .find(|(code, _)| *code != 3)

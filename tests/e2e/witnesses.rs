@@ -184,8 +184,8 @@ fn check_does_not_pass_a_history_of_only_writes() {
     )
     .expect("written");
     for check in [
-        "check --spec register writes.edn",
-        "check --spec register --follow writes.edn",
+        "check --spec cas-register writes.edn",
+        "check --spec cas-register --follow writes.edn",
     ] {
         tribunal(dir.path(), 3, check);
         tribunal(dir.path(), 0, &format!("{check} --allow-untested exercised"));

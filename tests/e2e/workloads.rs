@@ -107,8 +107,9 @@ fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
         assert_eq!(first_class(&report), Some(AnomalyClass::LostWrite));
     }
     if bug == "read-then-write" {
-        // This shows within seconds, so `--fail-fast` must have ended the run.
-        assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Vacuous));
+        // This shows within seconds, so `--fail-fast` must have skipped to the final reads.
+        assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Vacuous));
+        assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Pass));
     }
 }
 

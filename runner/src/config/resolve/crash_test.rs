@@ -42,6 +42,7 @@ pub(crate) fn restrict_settings(config: &mut RunConfig) -> anyhow::Result<()> {
 pub(crate) fn command(requested: &RunConfig) -> String {
     let mut flags = requested.flags();
     flags.remove("crash-test");
+    flags.entry("filesystem".to_owned()).or_insert("posix".to_owned());
     let verb = match flags.keys().all(|flag| OWN_FLAGS.contains(&flag.as_str())) && flags.contains_key("system") {
         true => "crash-test",
         false => "run --crash-test",
