@@ -350,3 +350,12 @@ fn invariant_that_was_never_evaluated_does_not_hold() {
         },
     ));
 }
+
+#[test]
+fn no_specification_holds_for_an_empty_history() {
+    for specification in tribunal_checker::specifications() {
+        let judgement = tribunal_checker::judge(specification.name, &[], &Default::default());
+        let property = crate::verdict::consistent(specification.consistency, judgement, &mut Vec::new());
+        assert_eq!(property.verdict, tribunal_history::Outcome::Vacuous, "{property:?}");
+    }
+}
