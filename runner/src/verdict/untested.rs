@@ -6,37 +6,24 @@ use tribunal_history::{Outcome, Property};
 
 use super::BuiltIn;
 
-/// A value of `--allow-untested`. Its name is the ID of a coverage property.
+/// A value of `--allow-untested`. Its name is the ID of a coverage property, which
+/// `docs/concepts/what-a-pass-means.md` explains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Gap {
-    /// The machine cannot provide the volatile disk of the system file
     VolatileDisk,
-    /// No acknowledged write was followed by a power failure of a disk with data
     PowerFailure,
-    /// A fault that you named never took effect, or a search missed a main kind of fault
     Faults,
-    /// A kind of fault was injected, but never had an effect
     FaultsEffective,
-    /// A trigger never fired
     Triggers,
-    /// Too few crash points were tried
     CrashPoints,
-    /// Every recording of a crash test was cut short
     Recordings,
-    /// The leader never changed
     LeaderChange,
-    /// No fault on a minority lasted as long as --max-outage
     MinorityFault,
-    /// Values are missing from a queue, but indeterminate dequeues may have taken them
     LostWrites,
-    /// No two SQL transactions were open at the same time
     Concurrency,
-    /// Nothing could have violated the main property, or a function never succeeded
     Exercised,
-    /// A search did not reach a workload that you named
     Workloads,
-    /// A campaign did not reach one of its cases
     Cases,
 }
 

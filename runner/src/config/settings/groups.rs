@@ -127,7 +127,7 @@ fn flag_of_run(field: &str) -> Arg {
         .help_heading(None)
         .display_order(Resettable::Reset);
 
-    // The help of `tribunal run` explains each value of `--allow-untested`, which would bury a shorter command's flags.
+    // The help of `tribunal run` lists the values of `--allow-untested`, which would bury a shorter command's flags.
     let takes_values = flag.get_action().takes_values();
     flag.hide_short_help(false).hide_possible_values(takes_values)
 }
