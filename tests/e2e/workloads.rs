@@ -76,6 +76,16 @@ fn verdict(report: &Report, id: &str) -> Option<Outcome> {
     property.map(|property| property.verdict)
 }
 
+#[track_caller]
+fn assert_final_reads(workload: &str, report: &Report) {
+    let expected = match workload {
+        // Unique IDs cannot be read back.
+        "unique-ids" => Outcome::Vacuous,
+        _ => Outcome::Pass,
+    };
+    assert_eq!(verdict(report, "final-reads"), Some(expected));
+}
+
 fn passes(workload: &'static str) {
     let Some(toy) = Toy::new(workload, "none", None) else {
         return;
@@ -84,13 +94,7 @@ fn passes(workload: &'static str) {
     // A dequeue of the toy that times out may have taken a value.
     let report = toy.run(0, "--fail-fast --allow-untested lost-writes");
     assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Pass));
-    // Unique ids cannot be read back.
-    let final_reads = if workload == "unique-ids" {
-        Outcome::Vacuous
-    } else {
-        Outcome::Pass
-    };
-    assert_eq!(verdict(&report, "final-reads"), Some(final_reads));
+    assert_final_reads(workload, &report);
     // A counter that was checked only by its bounds has no linearization to inject errors into.
     let is_reported = ["sensitivity", "counter-bounds"].map(|id| verdict(&report, id).is_some());
     assert!(is_reported.contains(&true), "{:#?}", report.properties);
@@ -109,7 +113,7 @@ fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
     if bug == "read-then-write" {
         // This shows within seconds, so `--fail-fast` must have skipped to the final reads.
         assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Vacuous));
-        assert_eq!(verdict(&report, "final-reads"), Some(Outcome::Pass));
+        assert_final_reads(workload, &report);
     }
 }
 
