@@ -399,7 +399,12 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
             .require_known_outcomes(&judgement, |finding| origin.rows(finding, inserted))
             .map_err(usage)?;
     }
-    let lacks_sessions = origin.qualify_sessions(&mut judgement, is_loaded);
+    let lacks_sessions = origin.qualify_sessions(&mut judgement, &events, is_loaded);
+    let is_one_of_several = manifest.is_none() && args.files.len() > 1;
+    let is_single_client = is_one_of_several && foreign::has_single_client(sample.as_deref().unwrap_or(&events));
+    if is_single_client && judgement.outcome == Outcome::Pass {
+        judgement.add_gap("conflicts with the clients in the other files");
+    }
     origin.annotate(&mut judgement, inserted);
     let mut others = Vec::from_iter(check_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
@@ -435,7 +440,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
             history.display()
         );
     }
-    if manifest.is_none() && is_unwritten && args.files.len() > 1 {
+    if is_one_of_several && (is_unwritten || is_single_client) {
         status!("hint: if the files are parts of one history, such as one for each client, add --merge");
     }
     results::print(&report, &dir, args.json);

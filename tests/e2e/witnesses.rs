@@ -191,3 +191,33 @@ fn check_does_not_pass_a_history_of_only_writes() {
         tribunal(dir.path(), 0, &format!("{check} --allow-untested exercised"));
     }
 }
+
+#[test]
+fn check_names_what_the_clients_of_a_file_leave_untested() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let save = |name: &str, client: fn(usize) -> usize| {
+        let rows = (0..30).map(|row| {
+            let function = ["write", "read"][row % 2];
+            format!("{},{function},x,{},{row}0,{row}5,ok\n", client(row), row / 2)
+        });
+        let text = "client,operation,key,value,start,end,status\n".to_owned() + &String::from_iter(rows);
+        fs::write(dir.path().join(name), text).expect("written");
+    };
+    save("requests.csv", |row| row);
+    save("one.csv", |_| 1);
+    save("two.csv", |_| 2);
+
+    tribunal(dir.path(), 3, "check requests.csv --consistency sequential");
+    tribunal(dir.path(), 0, "check requests.csv");
+    tribunal(dir.path(), 0, "check one.csv --consistency sequential");
+    assert!(tribunal(dir.path(), 0, "check one.csv two.csv").contains("the clients in the other files"));
+}
+
+#[test]
+fn check_for_an_unsupported_workload_prevents_a_pass() {
+    let Some(dir) = copy_store("check.audit = { command = 'false', workloads = ['bank'] }") else {
+        return;
+    };
+    let exercised = property(dir.path(), 3, "--nemesis none --time-limit 3s", "exercised");
+    assert!(exercised.detail.contains("audit never runs"), "{exercised:?}");
+}

@@ -44,7 +44,11 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
             outcome => tone(outcome),
         },
         outcome,
-        headline => words::clip(&clean(&report.verdict.headline), 160),
+        // The headline of a pass ends with what was not tested, which must stay visible.
+        headline => words::clip(
+            &clean(&report.verdict.headline),
+            if report.verdict.outcome == RunOutcome::Pass { 600 } else { 160 },
+        ),
         facts => facts(run),
         sensitivity => sensitivity(report),
         is_in_campaign => run.is_in_campaign,

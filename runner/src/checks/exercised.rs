@@ -6,6 +6,7 @@ use tribunal_checker::durability;
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, PropertyClass, Value};
 
+use crate::config::spec::RunSpec;
 use crate::support::{counted, grouped};
 use crate::verdict::{Assessment, BuiltIn};
 
@@ -57,6 +58,21 @@ pub(crate) fn property(
         }
     };
     Some(BuiltIn::Exercised.property(Assessment::untested(detail).required()))
+}
+
+/// Returns a failed coverage property if the system file has a check that no run can apply.
+pub(crate) fn unreachable_check(spec: &RunSpec) -> Option<Property> {
+    let name = spec.checks.extensions.unreachable_check()?;
+    let reason = format!("the check {name} never runs, because the client supports none of its `workloads`");
+    Some(BuiltIn::Exercised.property(Assessment::untested(reason).required()))
+}
+
+/// Points out a client of registers without `cas`, the only function that tests atomicity. A run of the other functions
+/// is still linearizable, so the verdict would not show the difference.
+pub(crate) fn missing_cas(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
+    let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`";
+    (workload == "register" && !functions?.contains("cas"))
+        .then(|| BuiltIn::CompareAndSet.property(Assessment::untested(reason)))
 }
 
 /// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
@@ -166,5 +182,12 @@ mod tests {
             properties.extend(property(&properties, &[counts], Some(&functions)));
             assert_eq!(exit_code(outcome(&properties, false)), expected, "{properties:?}");
         }
+    }
+
+    #[test]
+    fn register_without_cas_is_named_as_untested() {
+        let listing = |function: &str| missing_cas("register", Some(&[function.to_owned()].into()));
+        assert_eq!(listing("cas"), None);
+        BuiltIn::CompareAndSet.assert_both_sides([listing("write").expect("a gap")]);
     }
 }

@@ -99,7 +99,8 @@ impl FinishedRun<'_> {
         properties.push(BuiltIn::FaultsEffective.property(Assessment::adopted(verdict, effective, detail)));
         properties.extend(self.seen.snapshots.map(Snapshots::property));
         properties.push(tested(ok, spec.checks.ok_min));
-        properties.extend(not_exercised);
+        properties.extend(not_exercised.or_else(|| exercised::unreachable_check(spec)));
+        properties.extend(exercised::missing_cas(spec.clients.workload.name(), spec.functions()));
         if self.seen.started {
             properties.extend(account.properties());
             properties.push(self.concurrency(checked));

@@ -40,6 +40,7 @@ built_in! {
     Exercised: Coverage, "exercised", "The workload was exercised";
     EnoughOperations: Coverage, "enough-operations", "Enough operations";
     EveryFunction: Coverage, "operations", "Each kind of operation succeeded";
+    CompareAndSet: Coverage, "compare-and-set", "Compare-and-set was tested";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
     LostWrites: Coverage, "lost-writes", "Lost values could be detected";
@@ -105,7 +106,7 @@ impl BuiltIn {
         let is_right = match (self.row().0, &cases.each_ref().map(|case| case.verdict)[..]) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
-            (_, [Vacuous]) => self == Self::PrivateNetwork,
+            (_, [Vacuous]) => matches!(self, Self::PrivateNetwork | Self::CompareAndSet),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
             (_, outcomes) => outcomes == [Pass, Fail, Vacuous],
         };

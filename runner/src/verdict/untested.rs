@@ -84,6 +84,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
     let untested = untested.collect_vec();
 
     let never_required = [
+        (BuiltIn::CompareAndSet, "compare-and-set"),
         (BuiltIn::Followers, "the followers"),
         (BuiltIn::PrivateNetwork, "the private network"),
     ];

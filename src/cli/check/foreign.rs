@@ -72,6 +72,29 @@ pub fn require_one_lock(
     Ok(())
 }
 
+/// Returns true if the clients of a history look like the IDs of requests. A short example may be meant that way.
+fn has_one_client_per_operation(events: &[Event]) -> bool {
+    const OPERATIONS_MIN: usize = 20;
+
+    let mut clients = BTreeSet::new();
+    let are_distinct = events.iter().all(|event| match event {
+        Event::Invoke(call) => clients.insert(call.process),
+        _ => true,
+    });
+    are_distinct && clients.len() >= OPERATIONS_MIN
+}
+
+/// Returns true if all operations of a history belong to the same client.
+pub(super) fn has_single_client(events: &[Event]) -> bool {
+    let mut clients = events.iter().filter_map(|event| match event {
+        Event::Invoke(call) => Some(call.process),
+        _ => None,
+    });
+    clients
+        .next()
+        .is_some_and(|first| clients.all(|client| client == first))
+}
+
 /// Returns an error unless the arguments of `--merge` are different files.
 pub fn require_distinct_files(files: &[PathBuf]) -> anyhow::Result<()> {
     let mut seen = BTreeSet::new();
@@ -161,7 +184,7 @@ impl<'a> Origin<'a> {
 
     /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
     /// its model untested.
-    pub fn qualify_sessions(&self, verdict: &mut HistoryVerdict, is_loaded: bool) -> bool {
+    pub fn qualify_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event], is_loaded: bool) -> bool {
         let is_pass = verdict.outcome == Outcome::Pass;
         if !is_about_sessions(verdict.model()) {
             if is_pass && self.has_ties && !is_loaded && verdict.consistency == Consistency::Linearizable {
@@ -170,11 +193,14 @@ impl<'a> Origin<'a> {
             return false;
         }
 
-        if self.lacks_clients && is_pass {
+        if is_pass && (self.lacks_clients || has_one_client_per_operation(events)) {
+            let cause = match self.lacks_clients {
+                true => "the file does not say which client ran each operation",
+                false => "no client ran more than one operation",
+            };
             verdict.outcome = Outcome::Vacuous;
             verdict.detail = format!(
-                "the file does not say which client ran each operation, so {} was not tested; name the field with \
-                 --mapping 'fields.NAME=\"client\"'",
+                "{cause}, so {} was not tested; name the field with --mapping 'fields.NAME=\"client\"'",
                 verdict.model()
             );
             return true;

@@ -38,7 +38,7 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
         properties.push(BuiltIn::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
     }
     properties.extend([crash_points(results, spec.time_limit), recordings(results)]);
-    properties.extend(exercised::property(&properties, &[], None));
+    properties.extend(exercised::property(&properties, &[], None).or_else(|| exercised::unreachable_check(spec)));
 
     // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
     let mut kinds = results.coverage.iter();

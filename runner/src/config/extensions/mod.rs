@@ -262,6 +262,13 @@ impl Extensions {
         checks.map(|(check, _)| Arc::clone(check) as Arc<dyn Check>)
     }
 
+    /// Returns the name of a check that applies only to workloads which the file's client does not support.
+    pub(crate) fn unreachable_check(&self) -> Option<&str> {
+        let can_run = |names: &[String]| names.is_empty() || names.iter().any(|name| self.keys.may_run(name));
+        let (check, _) = self.checks.iter().find(|(_, workloads)| !can_run(workloads))?;
+        Some(check.name())
+    }
+
     /// Returns true if the file adds nothing to a run of this workload.
     pub fn is_empty_for(&self, workload: &str) -> bool {
         let inspects = !self.logs.is_empty() || !self.required_assertions.is_empty();

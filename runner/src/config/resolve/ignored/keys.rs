@@ -142,7 +142,7 @@ impl FileKeys {
         self.keys.iter().any(|parts| matches(pattern, parts))
     }
 
-    fn may_run(&self, workload: &str) -> bool {
+    pub(crate) fn may_run(&self, workload: &str) -> bool {
         let defines = |key| self.has(&format!("workload.{workload}.{key}"));
 
         // A file without a client gets one from a test in Rust.
