@@ -86,6 +86,9 @@ impl Disk for AnyDisk {
         match self {
             Self::Real(disk) => {
                 privacy::create_dir(&disk.root.join(path))?;
+
+                // A killed process may have left names in it that are not durable, and a start relies on what it sees.
+                File::open(disk.root.join(path))?.sync_all()?;
                 File::open(&disk.root)?.sync_all()
             }
             Self::Volatile(disk) => disk.create_dir(path),
