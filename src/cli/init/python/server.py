@@ -5,6 +5,7 @@ A request is a line: `read KEY`, `write KEY VALUE` or `cas KEY FROM TO`. The res
 """
 
 import os
+import re
 import socket
 import socketserver
 import sys
@@ -22,8 +23,12 @@ def address(text):
 
 
 def write(key, value):
-    os.write(log, f"{key} {value}\n".encode())
-    os.fsync(log)
+    try:
+        os.write(log, f"{key} {value}\n".encode())
+        os.fsync(log)
+    except OSError:
+        # The line may be lost, and a recovery would drop all later ones with it.
+        os._exit(1)
     values[key] = value
     return "ok"
 
@@ -71,12 +76,14 @@ class Server(socketserver.ThreadingTCPServer):
 
 if name == "n1":
     path = os.path.join(data, "log")
-    if os.path.exists(path):
-        with open(path) as lines:
-            values = dict(line.split() for line in lines if line.endswith("\n"))
-        # A power failure may leave half a line.
-        with open(path, "rb+") as file:
-            file.truncate(file.read().rfind(b"\n") + 1)
     log = os.open(path, os.O_CREAT | os.O_APPEND | os.O_WRONLY)
+    with open(path, "rb") as file:
+        # A power failure may damage the last line.
+        intact = re.findall(rb"\A(?:[!-~]+ [!-~]+\n)*", file.read())[0]
+    values = dict(line.split() for line in intact.decode().splitlines())
+    os.ftruncate(log, len(intact))
+    # Neither a new file nor what a killed process wrote is durable yet.
+    os.fsync(log)
+    os.fsync(os.open(data, os.O_RDONLY))
     threading.Thread(target=Server(address(peer), Node).serve_forever, daemon=True).start()
 Server(address(client), Node).serve_forever()

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -102,6 +103,8 @@ func main() {
 	}
 	path := filepath.Join(data, "log")
 	written, _ := os.ReadFile(path)
+	// A power failure may damage the last line.
+	written = regexp.MustCompile(`^([!-~]+ [!-~]+\n)*`).Find(written)
 	for _, line := range strings.SplitAfter(string(written), "\n") {
 		if words := strings.Fields(line); strings.HasSuffix(line, "\n") {
 			values[words[0]] = words[1]
@@ -111,9 +114,14 @@ func main() {
 	if file, err = os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
 		log.Fatal(err)
 	}
-	// A power failure may leave half a line.
-	if err = file.Truncate(int64(strings.LastIndex(string(written), "\n") + 1)); err != nil {
+	if err = file.Truncate(int64(len(written))); err != nil {
 		log.Fatal(err)
+	}
+	// Neither a new file nor what a killed process wrote is durable yet.
+	for _, unsynced := range []string{path, data} {
+		if opened, err := os.Open(unsynced); err != nil || opened.Sync() != nil {
+			log.Fatal("cannot sync ", unsynced)
+		}
 	}
 	own := func() func(string) string { return execute }
 	go serve(peer, own)
