@@ -133,3 +133,36 @@ fn messages_name_what_was_not_understood_or_checked() {
         );
     }
 }
+
+#[test]
+fn final_marks_are_read_or_asked_about() {
+    for (column, mark, code, phrase) in [
+        ("final?", "1", 1, "diverged"),
+        ("final?", "Yes", 1, "diverged"),
+        ("final?", "last", 64, "true, false or empty"),
+        ("final", "true", 64, "may mark the final reads"),
+        ("is_final", "1", 64, "may mark the final reads"),
+    ] {
+        let history = format!(
+            "client,op,value,start,end,node,{column}\n1,add,3,0,10,n1,\n2,read,0,40,50,n2,{mark}\n2,read,3,60,70,n1,{mark}\n"
+        );
+        assert_result(&[("h", &history)], "h --spec eventual-counter", code, phrase);
+    }
+}
+
+#[test]
+fn ignored_offsets_and_partitions_are_asked_about() {
+    let skipped = "client,op,key,value,offset,from_offset,start,end\n1,send,o,7,0,,0,1\n1,send,o,8,1,,2,3\n\
+                   2,poll,o,\"[[1,8]]\",,0,4,5\n3,poll,o,\"[[0,7],[1,8]]\",,0,4,5\n";
+    assert_result(&[("h", skipped)], "h", 64, "may be the requested offset");
+
+    let partitioned = "client,op,partition,key,value,offset,start,end\n1,send,0,o,7,0,0,1\n1,send,1,o,8,0,2,3\n\
+                       2,poll,0,o,\"[[0,7]]\",0,4,5\n";
+    assert_result(&[("h", partitioned)], "h", 64, "may be a part of the key");
+    assert_result(
+        &[("h", partitioned)],
+        "h --mapping fields.partition='key',fields.key='key'",
+        0,
+        "PASS",
+    );
+}

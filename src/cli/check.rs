@@ -122,18 +122,15 @@ impl CheckArgs {
         let mut options = ReadOptions::default();
         options.mapping = self.mapping_entries.clone();
         options.is_for_model = self.model.is_some();
-        options.merged_files.clone_from(&self.merged_files);
-        options.has_specification = self.spec.is_some() || self.model.is_some();
+        options.set_context(&self.merged_files, self.spec.is_some() || self.model.is_some());
         // An export keeps the times as numbers.
         options.has_labels = self.export.format().is_none();
         options
     }
 
     fn report_extras(&self) -> ReportExtras<'_> {
-        let mut extras = ReportExtras::default();
+        let mut extras = ReportExtras::new(&self.coverage, &self.merged_files);
         extras.mapping = self.mapping.as_deref();
-        extras.coverage = Some(&self.coverage);
-        extras.merged_files = &self.merged_files;
         extras
     }
 
@@ -427,7 +424,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
     let mut extras = args.report_extras();
     extras.sample = sample.as_deref();
-    extras.must_be_exercised = lacks_sessions;
+    extras.require_exercise(lacks_sessions);
     let (report, dir) = again::write_with(&args.runs_dir, &source, (&events, counted), checked, extras, policy)?;
     drop(watched);
     let is_unwritten = report

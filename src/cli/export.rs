@@ -58,7 +58,7 @@ impl ExportArgs {
         } else {
             let cannot_write = || format!("cannot write {}", to.display());
             let inputs: Vec<&Path> = options
-                .merged_files
+                .merged_files()
                 .iter()
                 .map(PathBuf::as_path)
                 .chain([from])

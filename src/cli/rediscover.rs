@@ -116,7 +116,7 @@ pub fn run(args: &RediscoverArgs) -> Exit {
     let mut search = Search::default();
     (search.budget, search.silence) = (args.budget, args.silence);
     (search.seed, search.runs_dir) = (args.seed, args.runs_dir.clone());
-    search.coverage = args.coverage.clone();
+    search.allow(args.coverage.clone());
     answer!("| issue | effect | found in | not found in | flags |");
     answer!("|---|---|---|---|---|");
     let mut surprises = 0;

@@ -18,7 +18,7 @@ use super::functions::is_function;
 use super::interpretation::{Ambiguity, Entry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::outcome::{Signal, Source, known_word};
-use super::reading::{RowError, of_json, row_error, shortened};
+use super::reading::{RowError, of_json, row_error, shortened, word};
 use super::vocabulary::{Role, meaning_of, normalized};
 use crate::names::UnknownName;
 
@@ -110,6 +110,18 @@ impl Cells {
 
     pub fn set(&mut self, role: Role, field: FieldId, value: Edn) {
         self.slots[role as usize] = Some((field, value));
+    }
+}
+
+/// Reads a cell that marks its row.
+fn is_marked(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
+    match word(value).to_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "1" | "final" => Ok(true),
+        "false" | "f" | "no" | "n" | "0" | "" => Ok(false),
+        _ => Err(RowError {
+            at,
+            what: format!("the field {field:?} marks final reads, so it must be true, false or empty"),
+        }),
     }
 }
 
@@ -377,7 +389,7 @@ impl FieldTable {
                 }
                 other => cells.set(Role::Value, id, other),
             },
-            Role::Final => cells.is_final = value == Edn::Bool(true),
+            Role::Final => cells.is_final = is_marked(at, &field.path, &value)?,
             Role::Ignore if field.scope == Scope::Row && matches!(value, Edn::Text(_)) => {
                 cells.remarks.push((id, value))
             }
@@ -493,6 +505,35 @@ impl FieldTable {
                 problem: format!("the unknown field {:?} may be the key of the operation", field.path),
             })
         })
+    }
+
+    /// Returns the ignored fields whose names suggest a role that a check depends on.
+    pub fn possible_roles(&self) -> impl Iterator<Item = Ambiguity> {
+        let is_log = self.fields.iter().any(|field| field.used_as == Some(Role::Offset));
+        self.fields
+            .iter()
+            .filter(|field| !field.is_stated)
+            .filter_map(move |field| {
+                let (role, meaning) = match field.normalized.as_str() {
+                    "final" | "isfinal" => (Role::Final, "mark the final reads"),
+                    "topic" | "partition" if is_log => (Role::Key, "be a part of the key"),
+                    name if is_log && name.contains("offset") => (Role::Offset, "be the requested offset"),
+                    _ => return None,
+                };
+                let is_ignored =
+                    field.used_as == Some(Role::Ignore) || field.used_as.is_none() && field.ignored.is_some();
+                is_ignored.then(|| Ambiguity {
+                    at: field
+                        .ignored
+                        .as_ref()
+                        .map_or(Position { line: 1, column: 1 }, |values| values.first),
+                    section: Section::Fields,
+                    name: field.path.clone(),
+                    guess: Some(Role::Ignore.name()),
+                    alternatives: vec![role.name()],
+                    problem: format!("the field {:?} may {meaning}", field.path),
+                })
+            })
     }
 
     /// Returns the field that has the values of operations, unless the mapping states its role.

@@ -59,6 +59,9 @@ impl Ambiguity {
         let could_change = move |other: &&&str| match self.section {
             Section::Outcomes if self.guess == Some("info") => !is_violated,
             Section::Outcomes if **other == "info" => is_violated,
+            // An ignored part of a key causes false violations, and an ignored mark hides real ones.
+            Section::Fields if self.guess == Some("ignore") && **other == "key" => is_violated,
+            Section::Fields if **other == "final" => !is_violated,
             _ => true,
         };
         self.alternatives.iter().filter(could_change).map(|other| {

@@ -204,9 +204,7 @@ pub struct ReadOptions {
     pub has_labels: bool,
     /// More files that belong to the same history. All need times from one clock, and each has its own clients. Pass
     /// positions in such a history to [`locate`](Self::locate).
-    #[doc(hidden)]
-    pub merged_files: Vec<PathBuf>,
+    pub(super) merged_files: Vec<PathBuf>,
     /// True if the caller has chosen a specification, so that notes do not mention the inferred one.
-    #[doc(hidden)]
-    pub has_specification: bool,
+    pub(super) has_specification: bool,
 }

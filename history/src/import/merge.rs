@@ -26,6 +26,19 @@ impl Position {
 }
 
 impl ReadOptions {
+    /// Sets more files that belong to the same history, and whether the caller has chosen a specification.
+    #[doc(hidden)]
+    pub fn set_context(&mut self, merged_files: &[std::path::PathBuf], has_specification: bool) {
+        self.merged_files = merged_files.to_vec();
+        self.has_specification = has_specification;
+    }
+
+    /// Returns the files after the first.
+    #[doc(hidden)]
+    pub fn merged_files(&self) -> &[std::path::PathBuf] {
+        &self.merged_files
+    }
+
     /// Returns the file that a position refers to, and the position within it. `first` is the file that was opened.
     #[doc(hidden)]
     pub fn locate<'a>(&'a self, first: &'a Path, at: Position) -> (&'a Path, Position) {

@@ -150,7 +150,7 @@ const NAMES: [(Role, &str); 15] = [
     (
         Role::Ignore,
         "duration elapsed latency took rtt attempt attempts retry retries bytes size id opid uuid requestid seq revision \
-         version term leader comment note final debug level logger link metadata \
+         version term leader comment note final isfinal debug level logger link metadata \
          cached retried created existed replaced forwarded redirected replayed",
     ),
 ];

@@ -103,11 +103,27 @@ pub struct ReportExtras<'a> {
     /// The argument of `--mapping`, for the command that repeats the check.
     pub mapping: Option<&'a str>,
     /// The other files of `--merge`, for the same command.
-    pub merged_files: &'a [PathBuf],
+    merged_files: &'a [PathBuf],
     /// True if a property that was not exercised counts as insufficient coverage, whatever the specification.
-    pub must_be_exercised: bool,
+    must_be_exercised: bool,
     /// The gaps that a pass may have.
-    pub coverage: Option<&'a CoverageFlags>,
+    coverage: Option<&'a CoverageFlags>,
+}
+
+impl<'a> ReportExtras<'a> {
+    /// Creates inputs with the gaps that a pass may have, and the other files of `--merge`.
+    pub fn new(coverage: &'a CoverageFlags, merged_files: &'a [PathBuf]) -> Self {
+        Self {
+            coverage: Some(coverage),
+            merged_files,
+            ..Self::default()
+        }
+    }
+
+    /// Sets whether a property that was not exercised counts as insufficient coverage, whatever the specification.
+    pub fn require_exercise(&mut self, is_required: bool) {
+        self.must_be_exercised = is_required;
+    }
 }
 
 /// Like [`write()`], with optional inputs.

@@ -206,6 +206,9 @@ impl<'a> Origin<'a> {
             return true;
         }
 
+        if is_pass && verdict.model() == Consistency::MonotonicReads.into() {
+            verdict.add_gap("the order in which the values were written, which `sequential` checks");
+        }
         if is_pass && self.overlaps > 0 {
             verdict.add_gap(&format!(
                 "the order across {} in which a client's operations overlap",
@@ -250,7 +253,7 @@ impl<'a> Origin<'a> {
             .filter_map(|one| one.invoked.0.checked_sub(inserted))
             .collect();
         let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
-        if !self.options.merged_files.is_empty() {
+        if !self.options.merged_files().is_empty() {
             let places = rows.map(|(_, at)| self.options.locate(self.history, at));
             let places = places.map(|(file, at)| format!("{}:{}", file.display(), at.line));
             return (1..=LINES_MAX)

@@ -126,7 +126,7 @@ impl Totals {
                 Some(reason) if history.has_phases => (Outcome::Vacuous, reason),
                 None if history.has_phases => (
                     Outcome::Unknown,
-                    format!("the final polls of some nodes did not reach {unconfirmed}"),
+                    format!("some final polls did not reach {unconfirmed}; they must read the log from its beginning"),
                 ),
                 _ if self.unconfirmed == self.acknowledged => {
                     (Outcome::Vacuous, "no poll returned an acknowledged message".to_owned())

@@ -60,6 +60,11 @@ impl RowParser<'_> {
         ambiguities.extend(self.pair_ambiguity());
         let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
         ambiguities.extend(self.fields.possible_keys().filter(is_new));
+        let roles = self.fields.possible_roles();
+        let roles: Vec<_> = roles
+            .filter(|role| ambiguities.iter().all(|other| other.name != role.name))
+            .collect();
+        ambiguities.extend(roles);
         ambiguities.extend(self.functions.ambiguities());
         ambiguities.extend(self.outcomes.ambiguities(&self.fields));
         let entries = self.fields.entries().chain(self.functions.entries());

@@ -41,7 +41,14 @@ pub struct Search {
     /// Directory for run directories.
     pub runs_dir: PathBuf,
     /// The gaps in their coverage that the runs may have.
-    pub coverage: CoverageFlags,
+    coverage: CoverageFlags,
+}
+
+impl Search {
+    /// Sets the gaps in their coverage that the runs may have.
+    pub fn allow(&mut self, coverage: CoverageFlags) {
+        self.coverage = coverage;
+    }
 }
 
 impl Default for Search {
