@@ -1,10 +1,9 @@
 //! The files through which a disk is controlled from outside. They need no connection and survive a restart.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,6 +18,8 @@ pub(crate) const HELD: &str = "held.json";
 pub(crate) const POINTS: &str = "points.json";
 pub(crate) const WRITE_THROUGH: &str = "write-through";
 pub(crate) const KILLED: &str = "killed";
+pub(crate) const REJECTED: &str = "rejected.json";
+pub(crate) const SEED: &str = "seed.json";
 const POWER_REQUEST: &str = "cut-power";
 pub(crate) const POWER_FAILURE: &str = "power-failure.json";
 pub(crate) const SYNC_REQUEST: &str = "sync";
@@ -44,6 +45,23 @@ impl Control {
     /// If the file cannot be written.
     pub fn set(&self, faults: &Faults) -> io::Result<()> {
         self.write(FAULTS, faults)
+    }
+
+    /// Sets the seed from which power failures draw their losses.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set_seed(&self, seed: u64) -> io::Result<()> {
+        self.write(SEED, &seed)
+    }
+
+    /// Returns the calls that the disk has rejected although ext4 supports them, each with the [time](crate::monotonic_ns)
+    /// of its first use.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn rejected_calls(&self) -> io::Result<BTreeMap<String, u64>> {
+        self.read(REJECTED)
     }
 
     /// Returns the faults injected so far; zeros if the disk has not written any counts yet.

@@ -15,7 +15,8 @@
 //! and open `/dev/fuse`.
 //!
 //! The kernel does not forward `sync(2)` and `syncfs(2)` to such a file system, so they make nothing durable. Extended
-//! attributes, device files, `O_TMPFILE` and `RENAME_EXCHANGE` are not supported.
+//! attributes, device files, `O_TMPFILE` and `RENAME_EXCHANGE` are not supported, and the disk
+//! [notes](Control::rejected_calls) each call that it rejects.
 #![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,
@@ -27,6 +28,7 @@ mod control;
 mod faults;
 mod host;
 mod journal;
+mod kinds;
 pub mod model;
 mod nodes;
 mod power;
@@ -38,5 +40,6 @@ mod traps;
 pub use control::Control;
 pub use faults::{Counts, Faults};
 pub use host::{DiskError, Mounted, run};
-pub use recording::{FileOperation, RecordingSettings};
+pub use kinds::FileKinds;
+pub use recording::{FileOperation, RecordingSettings, monotonic_ns};
 pub use traps::{Held, Matcher, Trap};

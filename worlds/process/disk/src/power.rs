@@ -4,15 +4,16 @@
 //! writes the unsynced data that survives, and reverts the name changes that do not.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use fuser::INodeNo;
 
-use crate::control::Control;
+use crate::control::{Control, SEED};
 use crate::journal::{Journal, NameChange};
 use crate::model::{Effect, Fate, Label, Level, Loss, LossPattern, Unsynced};
 use crate::nodes::{InodeTable, OpenFile};
@@ -64,6 +65,8 @@ impl VolatileState {
             time: self.began.elapsed(),
             path: path.to_owned(),
             from: from.map(Path::to_owned),
+            file_kind: None,
+            modified: None,
         };
         self.unsynced.push(file.0, effect, label);
     }
@@ -106,6 +109,8 @@ impl VolatileState {
     }
 
     pub(crate) fn sync(&mut self, file: INodeNo) {
+        // Names are not tied to their files here, so any sync keeps them all. That only leaves out states.
+        self.unsynced.commit(|change| !change.is_write());
         self.unsynced.sync(file.0);
         self.forget_durable_names();
     }
@@ -172,8 +177,9 @@ impl VolatileState {
         let of = |pattern| self.unsynced.loss(Level::Ext4, &pattern);
         let mut loss = match moment {
             _ if count > 2 && count % 2 == 1 => {
-                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                of(LossPattern::Random(now.as_nanos() as u64))
+                let mut seed = DefaultHasher::new();
+                (self.control.read::<u64>(SEED)?, point, count).hash(&mut seed);
+                of(LossPattern::Random(seed.finish()))
             }
             Moment::BeforeOperation => of(LossPattern::Everything),
             Moment::DuringWrite => return Ok(self.unsynced.interrupted_write()),

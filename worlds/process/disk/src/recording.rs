@@ -1,7 +1,8 @@
 //! The recording of a program's file operations, from which the [model](crate::model) builds crash states.
 //!
-//! Each operation is appended to a file before the program gets its response. The size of that file is therefore a clock
-//! that another process can read, to order its own events among the operations.
+//! Each operation is appended to a file before the program gets its response. It has the time of the machine's
+//! monotonic clock, which all processes share. Sorting by that time therefore puts the operations of several disks, and
+//! the events of clients, into one order in which no effect precedes its cause.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -10,16 +11,26 @@ use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
 
+use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
 
-use crate::control::Control;
+use crate::control::{Control, REJECTED};
+use crate::kinds::FileKinds;
 use crate::traps::kind_of;
 
 const SETTINGS: &str = "recording.json";
+const FILE_KINDS: &str = "file-kinds.json";
 const OPERATIONS: &str = "operations";
 pub(crate) const WRITEBACK_REQUEST: &str = "write-back";
+
+/// Returns the time of the machine's monotonic clock.
+pub fn monotonic_ns() -> u64 {
+    let now = ClockId::CLOCK_MONOTONIC.now().expect("Linux has this clock");
+    Duration::from(now).as_nanos() as u64
+}
 
 /// The settings of a recording.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -85,8 +96,19 @@ pub(crate) enum Action {
     Zero(Range<u64>),
     Resize(u64),
     SetAttributes(Attributes),
-    Sync,
+    Sync(SyncScope),
     FailedSync,
+}
+
+/// The part of a file that a sync protects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SyncScope {
+    /// `fsync`.
+    All,
+    /// `fdatasync`.
+    Data,
+    /// The bytes of a write with `O_SYNC` or `O_DSYNC`.
+    Range(Range<u64>),
 }
 
 /// A recorded operation.
@@ -96,6 +118,11 @@ pub struct FileOperation {
     pub(crate) action: Action,
     /// The time since the previous operation.
     pub(crate) delay: Duration,
+    time_ns: u64,
+    /// The file's modification time after the operation, if that may have changed it.
+    pub(crate) modified: Option<SystemTime>,
+    #[serde(skip)]
+    pub(crate) file_kind: Option<Arc<str>>,
     #[serde(skip)]
     pub(crate) data: Vec<u8>,
     #[serde(skip)]
@@ -108,6 +135,9 @@ impl FileOperation {
             path: path.into(),
             action,
             delay: Duration::ZERO,
+            time_ns: monotonic_ns(),
+            modified: None,
+            file_kind: None,
             data: Vec::new(),
             end: 0,
         }
@@ -132,6 +162,24 @@ impl FileOperation {
         self.end
     }
 
+    /// Returns its [time](monotonic_ns).
+    pub fn time_ns(&self) -> u64 {
+        self.time_ns
+    }
+
+    /// Makes it the successor of an operation from an earlier mount, so that the model sees the time in between.
+    pub fn follow(&mut self, previous: &Self) {
+        self.delay = Duration::from_nanos(self.time_ns.saturating_sub(previous.time_ns));
+    }
+
+    /// Returns the offsets of the bytes that it writes, if it is a write.
+    pub fn written(&self) -> Option<Range<u64>> {
+        match self.action {
+            Action::Write { offset, .. } => Some(offset..offset + self.data.len() as u64),
+            _ => None,
+        }
+    }
+
     /// Returns `create`, `write`, `truncate`, `sync`, `failed sync`, `rename`, `delete` or `chmod`.
     pub fn verb(&self) -> &'static str {
         match self.action {
@@ -141,14 +189,17 @@ impl FileOperation {
             Action::Write { .. } | Action::Zero(_) => "write",
             Action::Resize(_) => "truncate",
             Action::SetAttributes(_) => "chmod",
-            Action::Sync => "sync",
+            Action::Sync(_) => "sync",
             Action::FailedSync => "failed sync",
         }
     }
 
     /// Returns a name that is the same for similar operations, such as `sync *.log`.
     pub fn kind(&self) -> String {
-        format!("{} {}", self.verb(), kind_of(&self.name()))
+        match &self.file_kind {
+            Some(kind) => format!("{} {kind}", self.verb()),
+            None => format!("{} {}", self.verb(), kind_of(&self.name())),
+        }
     }
 
     /// Returns true for the writeback of stores to mapped memory, which the program made some time before.
@@ -158,7 +209,7 @@ impl FileOperation {
 
     /// Returns true for a sync that succeeded.
     pub fn is_sync(&self) -> bool {
-        matches!(self.action, Action::Sync)
+        matches!(self.action, Action::Sync(_))
     }
 
     /// Returns true for a sync that failed.
@@ -176,6 +227,10 @@ impl fmt::Display for FileOperation {
             Action::Resize(length) => write!(f, "set length to {length}"),
             Action::Rename(from) => write!(f, "rename from {}", from.display()),
             Action::Link(original) => write!(f, "link to {}", original.display()),
+            Action::Sync(SyncScope::Range(range)) => {
+                write!(f, "sync only {} bytes at {}", range.end - range.start, range.start)
+            }
+            Action::SetAttributes(_) => f.write_str("change attributes"),
             _ => f.write_str(self.verb()),
         }
     }
@@ -190,10 +245,18 @@ impl Control {
     /// If the files cannot be written.
     pub fn start_recording(&self, settings: &RecordingSettings) -> io::Result<()> {
         self.keep_all_writes()?;
-        for name in [OPERATIONS, SETTINGS, WRITEBACK_REQUEST] {
+        for name in [OPERATIONS, SETTINGS, WRITEBACK_REQUEST, REJECTED] {
             self.remove(name);
         }
         fs::write(self.folder().join(SETTINGS), serde_json::to_vec(settings)?)
+    }
+
+    /// Sets the kinds by which the disk finds the [sync that fails](RecordingSettings::failing_sync).
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set_file_kinds(&self, kinds: &FileKinds) -> io::Result<()> {
+        self.write(FILE_KINDS, kinds)
     }
 
     /// Returns the size of the recording so far.
@@ -251,6 +314,7 @@ impl Control {
 #[derive(Debug)]
 pub(crate) struct OperationLog {
     pub(crate) settings: RecordingSettings,
+    kinds: FileKinds,
     file: File,
     last: Instant,
 }
@@ -265,12 +329,15 @@ impl OperationLog {
             .append(true)
             .create(true)
             .open(control.folder().join(OPERATIONS))?;
-        let last = Instant::now();
-        Ok(Some(Self { settings, file, last }))
+        Ok(Some(Self {
+            settings,
+            kinds: control.read(FILE_KINDS)?,
+            file,
+            last: Instant::now(),
+        }))
     }
 
-    pub(crate) fn append(&mut self, path: &Path, action: Action, data: &[u8]) -> io::Result<()> {
-        let mut operation = FileOperation::new(path, action);
+    pub(crate) fn append(&mut self, mut operation: FileOperation, data: &[u8]) -> io::Result<()> {
         operation.delay = std::mem::replace(&mut self.last, Instant::now()).elapsed();
         let header = postcard::to_allocvec(&operation).map_err(io::Error::other)?;
         let lengths = [header.len(), data.len()].map(|length| (length as u32).to_le_bytes());
@@ -279,7 +346,11 @@ impl OperationLog {
 
     /// Counts a sync, and returns true if it is the one that fails.
     pub(crate) fn fails_sync(&mut self, path: &Path) -> bool {
-        let kind = || FileOperation::new(path, Action::Sync).kind();
+        let kind = || {
+            let mut sync = FileOperation::new(path, Action::Sync(SyncScope::All));
+            self.kinds.label(&mut sync);
+            sync.kind()
+        };
         match &mut self.settings.failing_sync {
             Some((wanted, _)) if *wanted != kind() => false,
             Some((_, before @ 1..)) => {

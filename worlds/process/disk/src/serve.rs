@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, SystemTime};
+use std::{io, thread};
 
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
@@ -20,7 +20,7 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
 use crate::control::Control;
-use crate::recording::Action;
+use crate::recording::{Action, SyncScope};
 use crate::state::{DiskState, Listing, NewAttributes, errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
@@ -32,13 +32,19 @@ pub(crate) struct Disk {
     state: Arc<Mutex<DiskState>>,
     /// Entries of open directories by handle, as they were when the program began to read them.
     listings: Arc<Mutex<BTreeMap<u64, Listing>>>,
+    synchronous_writes: Arc<Mutex<SynchronousWrites>>,
 }
+
+/// The bytes that each thread has just written to an inode with `O_DSYNC`. The kernel follows such a write with a sync
+/// from the same thread. That request names no range, and would otherwise look like an explicit sync of the whole file.
+type SynchronousWrites = BTreeMap<(u32, u64), Range<u64>>;
 
 impl Disk {
     pub(crate) fn new(root: PathBuf, control: Control) -> io::Result<Self> {
         Ok(Self {
             state: Arc::new(Mutex::new(DiskState::new(root, control)?)),
             listings: Arc::default(),
+            synchronous_writes: Arc::default(),
         })
     }
 
@@ -67,17 +73,21 @@ impl Disk {
         self.listings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn synchronous_writes(&self) -> MutexGuard<'_, SynchronousWrites> {
+        self.synchronous_writes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Syncs a file or directory, and passes the result to `reply`. A slow sync does not block other requests.
-    fn sync(&self, number: INodeNo, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
+    fn sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
         let begun = self.lock().begin_sync(number);
         match begun {
             Err(errno) => reply(Err(errno)),
-            Ok(Duration::ZERO) => reply(self.lock().finish_sync(number)),
+            Ok(Duration::ZERO) => reply(self.lock().finish_sync(number, scope)),
             Ok(wait) => {
                 let disk = self.clone();
                 thread::spawn(move || {
                     thread::sleep(wait);
-                    reply(disk.lock().finish_sync(number));
+                    reply(disk.lock().finish_sync(number, scope));
                 });
             }
         }
@@ -169,7 +179,7 @@ impl Filesystem for Disk {
     ) {
         let kind = SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits());
         if ![SFlag::S_IFREG, SFlag::S_IFIFO, SFlag::S_IFSOCK].contains(&kind) {
-            return reply.error(Errno::EPERM);
+            return reply.error(self.lock().reject("device files", Errno::EPERM));
         }
         let make = |path: &Path| Ok(mknod(path, kind, Mode::empty(), 0)?);
         reply_entry(
@@ -275,7 +285,7 @@ impl Filesystem for Disk {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         number: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -296,12 +306,24 @@ impl Filesystem for Disk {
                 .record_on(number, Action::Write { offset, is_mapped }, bytes);
         }
         let reply = move |result| answer!(reply, result, () => reply.written(length));
-        // The kernel follows a write with `O_DSYNC` by a sync, unless it is direct and asynchronous.
-        if written.is_ok() && OFlag::from_bits_retain(flags.0).contains(OFlag::O_DSYNC | OFlag::O_DIRECT) {
-            self.sync(number, reply);
-        } else {
-            reply(written);
+        let flags = OFlag::from_bits_retain(flags.0);
+        if written.is_err() || !flags.contains(OFlag::O_DSYNC) || origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            return reply(written);
         }
+
+        // No sync follows a direct write if it is asynchronous, so the next one may be explicit.
+        let range = offset..offset + u64::from(length);
+        if flags.contains(OFlag::O_DIRECT) {
+            return self.sync(number, SyncScope::Range(range), reply);
+        }
+
+        // The kernel splits a write into several requests. Threads in another PID namespace all have the ID 0.
+        if request.pid() != 0 {
+            let mut writes = self.synchronous_writes();
+            let whole = writes.entry((request.pid(), number.0)).or_insert(range.clone());
+            *whole = whole.start.min(range.start)..whole.end.max(range.end);
+        }
+        reply(written);
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
@@ -322,8 +344,21 @@ impl Filesystem for Disk {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(number, move |result| reply_empty(reply, result));
+    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
+        reply.error(self.lock().reject("O_TMPFILE", Errno::ENOSYS));
+    }
+
+    fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
+        reply.error(self.lock().reject("extended attributes", Errno::ENOSYS));
+    }
+
+    fn fsync(&self, request: &Request, number: INodeNo, _: FileHandle, is_data_only: bool, reply: ReplyEmpty) {
+        let scope = match self.synchronous_writes().remove(&(request.pid(), number.0)) {
+            Some(range) => SyncScope::Range(range),
+            None if is_data_only => SyncScope::Data,
+            None => SyncScope::All,
+        };
+        self.sync(number, scope, move |result| reply_empty(reply, result));
     }
 
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -359,7 +394,7 @@ impl Filesystem for Disk {
     }
 
     fn fsyncdir(&self, _: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(number, move |result| reply_empty(reply, result));
+        self.sync(number, SyncScope::All, move |result| reply_empty(reply, result));
     }
 
     fn fallocate(

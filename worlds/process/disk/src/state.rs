@@ -1,5 +1,6 @@
 //! The operations of the file system.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -14,12 +15,12 @@ use nix::libc::{EDQUOT, EIO, EMFILE, ENFILE, ENOMEM, ENOSPC};
 use nix::sys::stat::{Mode, UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use crate::control::{Control, POWER_FAILURE};
+use crate::control::{Control, POWER_FAILURE, REJECTED};
 use crate::faults::FaultInjector;
 use crate::journal::NameChange;
 use crate::nodes::{InodeTable, OpenFile};
 use crate::power::{Moment, VolatileState};
-use crate::recording::{Action, Attributes, FileKind, OperationLog};
+use crate::recording::{Action, Attributes, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
 use crate::traps::{Traps, wait_for_kill};
 
 /// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
@@ -53,6 +54,7 @@ pub(crate) struct DiskState {
     volatile: VolatileState,
     control: Control,
     log: Option<OperationLog>,
+    rejected: BTreeMap<String, u64>,
     /// True if every change is durable at once.
     is_write_through: bool,
 }
@@ -107,7 +109,17 @@ impl DiskState {
 
     /// Adds an operation to the recording, if there is one.
     fn record(&mut self, path: &Path, action: Action, data: &[u8]) {
-        if let Some(Err(error)) = self.log.as_mut().map(|log| log.append(path, action, data)) {
+        let Some(log) = &mut self.log else { return };
+        let mut operation = FileOperation::new(path, action);
+        if let Action::Create(..) | Action::Write { .. } | Action::Resize(_) | Action::SetAttributes(_) =
+            operation.action
+        {
+            // A recording disk writes through, so the file below it is up to date.
+            operation.modified = fs::symlink_metadata(self.nodes.below(path))
+                .and_then(|file| file.modified())
+                .ok();
+        }
+        if let Err(error) = log.append(operation, data) {
             crate::host::fail(format_args!("cannot record a file operation: {error}"));
         }
     }
@@ -119,6 +131,15 @@ impl DiskState {
         {
             self.record(&path, action, data);
         }
+    }
+
+    /// Notes a call that a real file system would support, so that the program is not blamed for its `error`.
+    pub(crate) fn reject(&mut self, call: &str, error: Errno) -> Errno {
+        if !self.rejected.contains_key(call) {
+            self.rejected.insert(call.to_owned(), monotonic_ns());
+            self.control.publish(REJECTED, &self.rejected);
+        }
+        error
     }
 
     pub(crate) fn is_paced(&self) -> bool {
@@ -137,6 +158,7 @@ impl DiskState {
         control.remove(POWER_FAILURE);
         Ok(Self {
             log: OperationLog::open(&control)?,
+            rejected: control.rejected_calls()?,
             nodes: InodeTable::new(root),
             injector: FaultInjector::new(control.clone()),
             is_write_through: control.keeps_all_writes(),
@@ -196,7 +218,7 @@ impl DiskState {
         let mode = FallocateFlags::from_bits_retain(mode);
         let zeroing = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE;
         if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
-            return Err(Errno::EOPNOTSUPP);
+            return Err(self.reject("fallocate with COLLAPSE_RANGE or INSERT_RANGE", Errno::EOPNOTSUPP));
         }
         let name = self.name(number);
         let OpenFile { file, contents, .. } = self.nodes.file(number)?;
@@ -253,13 +275,13 @@ impl DiskState {
         })
     }
 
-    /// Makes the contents of a file and all name changes durable.
-    pub(crate) fn finish_sync(&mut self, number: INodeNo) -> Result<(), Errno> {
+    /// Makes the contents of a file and all name changes durable. Only a recording takes the `scope` into account.
+    pub(crate) fn finish_sync(&mut self, number: INodeNo, scope: SyncScope) -> Result<(), Errno> {
         self.volatile.sync(number);
         if let Ok(open) = self.nodes.file(number) {
             open.sync().map_err(errno)?;
         }
-        self.record_on(number, Action::Sync, &[]);
+        self.record_on(number, Action::Sync(scope), &[]);
         let name = self.name(number);
         self.after("sync", &[&name]);
         Ok(())
@@ -311,11 +333,6 @@ impl DiskState {
         if let Some(mode) = new.mode {
             fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(errno)?;
         }
-        if self.log.is_some() && new.mode.or(new.user).or(new.group).is_some() {
-            let FileAttr { perm, uid, gid, .. } = self.attributes(number)?;
-            let (mode, user, group) = (perm.into(), uid, gid);
-            self.record_on(number, Action::SetAttributes(Attributes { mode, user, group }), &[]);
-        }
         if new.accessed.is_some() || new.modified.is_some() {
             let spec = |time| match time {
                 None => TimeSpec::UTIME_OMIT,
@@ -328,6 +345,13 @@ impl DiskState {
                 UtimensatFlags::NoFollowSymlink
             };
             utimensat(AT_FDCWD, &below, &spec(new.accessed), &spec(new.modified), flags).map_err(errno)?;
+        }
+
+        let sets_time = new.modified.is_some() && new.size.is_none();
+        if self.log.is_some() && (sets_time || new.mode.or(new.user).or(new.group).is_some()) {
+            let FileAttr { perm, uid, gid, .. } = self.attributes(number)?;
+            let (mode, user, group) = (perm.into(), uid, gid);
+            self.record_on(number, Action::SetAttributes(Attributes { mode, user, group }), &[]);
         }
         self.attributes(number)
     }
@@ -414,7 +438,7 @@ impl DiskState {
         flags: RenameFlags,
     ) -> Result<(), Errno> {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
-            return Err(Errno::EINVAL);
+            return Err(self.reject("RENAME_EXCHANGE", Errno::EINVAL));
         }
         let from = self.nodes.path(from.0)?.join(from.1);
         let to = self.nodes.path(to.0)?.join(to.1);

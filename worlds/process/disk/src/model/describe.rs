@@ -18,6 +18,7 @@ impl Change {
             Effect::Names { .. } => "rename",
             Effect::Resize { is_shrink: true, .. } => "truncation",
             Effect::Resize { .. } => "extension",
+            Effect::Attributes(_) => "attribute change",
             Effect::Write { .. } => "write",
         }
     }
@@ -30,7 +31,10 @@ impl Change {
             Effect::Write { range, .. } if range.start == 0 => "header",
             _ => self.verb(),
         };
-        format!("{verb} {}", kind_of(&self.label.path.to_string_lossy()))
+        match &self.label.file_kind {
+            Some(kind) => format!("{verb} {kind}"),
+            None => format!("{verb} {}", kind_of(&self.label.path.to_string_lossy())),
+        }
     }
 
     /// Returns a noun phrase without its article.
@@ -38,6 +42,7 @@ impl Change {
         let (verb, path) = (self.verb(), self.label.path.display());
         match (&self.effect, &self.label.from) {
             (Effect::Write { range, .. }, _) => {
+                let range = self.dirty.as_ref().unwrap_or(range);
                 format!(
                     "write to {path} (offset {}, {} bytes)",
                     range.start,
@@ -55,11 +60,15 @@ impl Change {
         let Effect::Write { range, old_length, .. } = &self.effect else {
             return "was lost".to_owned();
         };
+        let range = self.dirty.as_ref().unwrap_or(range);
         let size = range.end - range.start;
         let within = |bytes: &Range<u64>| bytes.end.min(range.end).saturating_sub(bytes.start.max(range.start));
         match fate {
             Fate::Lost => "was lost".to_owned(),
-            Fate::Cut(at) => format!("was torn after {} of {size} bytes", at.saturating_sub(range.start)),
+            Fate::Cut(at) => format!(
+                "was torn after {} of {size} bytes",
+                at.saturating_sub(range.start).min(size)
+            ),
             Fate::Garbage(at) => format!(
                 "extended the file, but left garbage from offset {} on",
                 at.max(old_length).max(&range.start)
@@ -141,6 +150,17 @@ impl Unsynced {
             ),
             None => format!("No sync of {synced} follows it."),
         }
+    }
+
+    /// Returns the number of the operation that made the first change of a loss, unless a failed sync has dropped it.
+    pub fn first_lost_operation(&self, loss: &Loss) -> Option<usize> {
+        let change = &self.changes[*loss.keys().next()?];
+        (!change.is_dropped).then_some(change.label.operation)
+    }
+
+    /// Returns true if a change of the operation with this number is not durable.
+    pub fn has_operation(&self, number: usize) -> bool {
+        self.changes.iter().any(|change| change.label.operation == number)
     }
 
     /// Returns names for what a loss discards that are the same for similar losses.

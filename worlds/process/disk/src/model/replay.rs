@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::SECTOR;
 use super::tree::{FileTree, Inode};
 use super::unsynced::{Change, Effect, Entry, Fate, FileId, Label, Loss, Unsynced};
-use crate::recording::{Action, FileOperation};
+use super::{PAGE, SECTOR};
+use crate::recording::{Action, FileOperation, SyncScope};
 
 /// Number of unsynced changes that are kept. Older ones count as written back, which only leaves out states.
 const CHANGES_MAX: usize = 1024;
@@ -76,6 +76,12 @@ impl DiskModel {
         tree
     }
 
+    /// Lets time pass without an operation.
+    pub fn wait(&mut self, time: Duration) {
+        self.now += time;
+        self.unsynced.age(self.now);
+    }
+
     /// Applies the next operation.
     ///
     /// # Errors
@@ -88,11 +94,14 @@ impl DiskModel {
             time: self.now,
             path: path.to_owned(),
             from: None,
+            file_kind: operation.file_kind.clone(),
+            modified: operation.modified,
         };
         let names = |removed, added| Effect::Names { removed, added };
         match &operation.action {
             Action::Create(kind, attributes) => {
-                let inode = Inode::new(kind.clone(), *attributes);
+                let mut inode = Inode::new(kind.clone(), *attributes);
+                inode.modified = label.modified.take();
                 self.durable.add(inode.clone());
                 let file = self.cached.add(inode);
                 self.change(file, names(None, Some(self.entry(path)?)), label);
@@ -126,16 +135,8 @@ impl DiskModel {
                     self.change(file, Effect::Resize { length, is_shrink }, label);
                 }
             }
-            Action::SetAttributes(attributes) => {
-                let file = self.find(path)?;
-                self.cached.edit(file).attributes = *attributes;
-                self.durable.edit(file).attributes = *attributes;
-            }
-            Action::Sync => {
-                for change in self.unsynced.sync(self.find(path)?) {
-                    persist(&mut self.durable, &change, None);
-                }
-            }
+            Action::SetAttributes(attributes) => self.change(self.find(path)?, Effect::Attributes(*attributes), label),
+            Action::Sync(scope) => self.sync(self.find(path)?, scope),
             Action::FailedSync => {
                 let file = self.find(path)?;
                 let inode = self.cached.get(file);
@@ -150,6 +151,37 @@ impl DiskModel {
         self.unsynced.age(self.now);
         self.operations += 1;
         Ok(())
+    }
+
+    fn sync(&mut self, file: FileId, scope: &SyncScope) {
+        // Blocks are allocated only when their data is written out, which makes this the journal's newest entry. A page
+        // of zeros may be a hole.
+        let inode = self.durable.get(file);
+        let allocates = self.unsynced.changes.iter().any(|change| match &change.effect {
+            Effect::Write { range, old_length, .. } if change.file == file => {
+                let pages = range.end.div_ceil(PAGE) - range.start / PAGE;
+                range.end > *old_length || (inode.allocated(range.clone()).count() as u64) < pages
+            }
+            _ => false,
+        });
+        match allocates {
+            true => self.unsynced.commit(|change| !change.is_write()),
+            false => self.unsynced.commit_journal_for(file, *scope != SyncScope::Data),
+        }
+
+        let durable = match scope {
+            SyncScope::Range(bytes) => self.unsynced.sync_range(file, bytes),
+            SyncScope::All | SyncScope::Data => self.unsynced.sync(file),
+        };
+        for change in durable {
+            persist(&mut self.durable, &change, None);
+        }
+
+        // The range may lie in a hole that only an unsynced append has added to the file.
+        if let SyncScope::Range(bytes) = scope {
+            let inode = self.durable.edit(file);
+            inode.length = inode.length.max(bytes.end.min(self.cached.get(file).length));
+        }
     }
 
     fn change(&mut self, file: FileId, effect: Effect, label: Label) {
@@ -210,8 +242,19 @@ fn tears(offset: u64, old: &[u8], new: &[u8]) -> Vec<u64> {
 
 /// Applies the part of a change that its fate leaves.
 fn persist(tree: &mut FileTree, change: &Change, fate: Option<&Fate>) {
+    if fate == Some(&Fate::Lost) {
+        return;
+    }
+    if change.label.modified.is_some() {
+        tree.edit(change.file).modified = change.label.modified;
+    }
+
     match &change.effect {
-        _ if fate == Some(&Fate::Lost) => {}
+        Effect::Attributes(attributes) => {
+            let inode = tree.edit(change.file);
+            inode.attributes = *attributes;
+            inode.attribute_changes += 1;
+        }
         Effect::Names { removed, added } => {
             if let Some((directory, name)) = removed {
                 tree.edit(*directory).entries.remove(name);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::recording::{Action, Attributes, FileKind, FileOperation};
+use crate::recording::{Action, Attributes, FileKind, FileOperation, SyncScope};
 
 const LEVELS: [Level; 2] = [Level::Posix, Level::Ext4];
 
@@ -15,7 +15,7 @@ fn empty() -> DiskModel {
 }
 
 /// Parses `create PATH`, `mkdir PATH`, `write PATH OFFSET SIZE BYTE`, `resize PATH LENGTH`, `rename FROM TO`,
-/// `delete PATH`, `sync PATH`, `fail PATH` and `wait SECONDS`.
+/// `delete PATH`, `sync PATH`, `datasync PATH`, `dsync PATH OFFSET SIZE`, `fail PATH` and `wait SECONDS`.
 fn operation(line: &str) -> FileOperation {
     let words: Vec<&str> = line.split(' ').collect();
     let number = |index: usize| words[index].parse::<u64>().expect("a number");
@@ -36,7 +36,9 @@ fn operation(line: &str) -> FileOperation {
         "resize" => Action::Resize(number(2)),
         "rename" => Action::Rename(std::mem::replace(&mut path, words[2]).into()),
         "delete" => Action::Delete,
-        "sync" => Action::Sync,
+        "sync" => Action::Sync(SyncScope::All),
+        "datasync" => Action::Sync(SyncScope::Data),
+        "dsync" => Action::Sync(SyncScope::Range(number(2)..number(2) + number(3))),
         "fail" => Action::FailedSync,
         _ => {
             (path, delay) = ("", Duration::from_secs(number(1)));
@@ -82,7 +84,30 @@ fn allows(script: &str, level: Level, path: &str, runs: Option<&[(usize, u8)]>) 
 fn each_level_allows_the_documented_states() {
     let old = "create a; write a 0 1024 1; sync a; sync .";
     type Case<'a> = (&'a str, &'a str, Option<&'a [(usize, u8)]>, [bool; 2]);
-    let cases: [Case<'_>; 19] = [
+    let cases: [Case<'_>; 27] = [
+        ("create b; sync a", "b", None, [true, true]),
+        ("create b; write a 0 9 2; datasync a", "b", None, [true, true]),
+        ("create b; write a 0 9 2; sync a", "b", None, [true, false]),
+        ("write a 1024 9 2; create b; datasync a", "b", None, [true, false]),
+        ("create b; write b 0 9 2", "b", Some(&[(9, 0)]), [true, false]),
+        (
+            "write a 8192 9 3; write a 0 9 2; dsync a 0 9",
+            "a",
+            Some(&[(9, 2), (1015, 1)]),
+            [true, true],
+        ),
+        (
+            "write a 8192 9 3; write a 0 9 2; dsync a 0 9",
+            "a",
+            Some(&[(1024, 1)]),
+            [false, false],
+        ),
+        (
+            "write a 8192 9 3; write a 0 9 2; dsync a 0 9; sync a",
+            "a",
+            Some(&[(9, 2), (1015, 1)]),
+            [false, false],
+        ),
         ("write a 1024 1024 2", "a", Some(&[(1024, 1), (512, 2)]), [true, false]),
         ("write a 1024 4096 2", "a", Some(&[(1024, 1), (3072, 2)]), [true, true]),
         ("create b; sync b", "b", None, [true, false]),
@@ -93,7 +118,7 @@ fn each_level_allows_the_documented_states() {
         ("create b; sync .; rename b a", "a", None, [false, false]),
         ("write a 0 1024 2", "a", Some(&[(512, 1), (512, 2)]), [true, true]),
         ("write a 0 1024 2; wait 31", "a", Some(&[(1024, 1)]), [true, false]),
-        ("write a 1024 9 2", "a", Some(&[(1024, 1), (9, 0)]), [true, false]),
+        ("write a 1024 9 2", "a", Some(&[(1024, 1), (9, 0)]), [true, true]),
         ("resize a 0; write a 0 9 2", "a", Some(&[]), [true, true]),
         (
             "resize a 0; write a 0 9 2",
@@ -159,6 +184,36 @@ fn a_loss_is_explained() {
 }
 
 #[test]
+fn failed_sync_names_only_the_missing_bytes() {
+    let model = after("create log; sync .; write log 0 12 1; sync log; write log 12 3 2; fail log; sync log");
+    let loss = model.unsynced().loss(Level::Ext4, &LossPattern::Everything);
+    assert_eq!(
+        model.unsynced().describe(&loss),
+        "the write to log (offset 12, 3 bytes) was lost"
+    );
+}
+
+#[test]
+fn sync_protects_the_modification_time() {
+    let time = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+    let keeps_time = |model: &DiskModel| {
+        let directory = tempfile::tempdir().expect("a directory");
+        let loss = model.unsynced().loss(Level::Ext4, &LossPattern::Everything);
+        model.state(&loss).save(directory.path()).expect("written");
+        directory.path().join("a").metadata().expect("a file").modified().ok() == Some(time)
+    };
+
+    let mut model = after("create a; sync .");
+    let mut touch = FileOperation::new(Path::new("a"), operation("wait 0").action);
+    touch.modified = Some(time);
+    model.apply(&touch).expect("a known path");
+    assert!(!keeps_time(&model));
+
+    model.apply(&operation("sync a")).expect("a known path");
+    assert!(keeps_time(&model));
+}
+
+#[test]
 fn a_loss_moves_back_to_positions_that_have_its_changes() {
     let (start, middle) = ("create a; create b; write a 0 9 1", "write b 0 9 2");
     let (last, loss) = (
@@ -188,6 +243,7 @@ fn line() -> impl Strategy<Value = String> {
         2 => (path(), path()).prop_map(|(from, to)| format!("rename {from} {to}")),
         1 => path().prop_map(|path| format!("delete {path}")),
         4 => prop::sample::select(&["a", "b", "d/a", "d", "."][..]).prop_map(|path| format!("sync {path}")),
+        3 => (path(), place(), place()).prop_map(|(path, at, size)| format!("dsync {path} {at} {size}")),
         1 => path().prop_map(|path| format!("fail {path}")),
         1 => (1..40).prop_map(|seconds| format!("wait {seconds}")),
     ]
@@ -254,7 +310,9 @@ proptest! {
                             file.dropped = Vec::from_iter((0..file.bytes.len()).filter(|at| !file.is_safe[*at]).map(|at| at / 4096));
                             file.dropped.dedup();
                         }
-                        Action::Sync => (0..file.bytes.len()).for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
+                        Action::Sync(SyncScope::Range(range)) => (range.start as usize..file.bytes.len().min(range.end as usize))
+                            .for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
+                        Action::Sync(_) => (0..file.bytes.len()).for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
                         _ => continue,
                     }
                 }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use nix::unistd::{Whence, geteuid, lseek};
 
@@ -35,6 +36,9 @@ struct Page {
 pub(super) struct Inode {
     kind: FileKind,
     pub(super) attributes: Attributes,
+    pub(super) modified: Option<SystemTime>,
+    /// Stands for the attributes in a digest. The time itself would make every rewrite of the same data a new state.
+    pub(super) attribute_changes: u32,
     pub(super) entries: BTreeMap<OsString, FileId>,
     pub(super) length: u64,
     /// The pages that are not all zeros.
@@ -46,6 +50,8 @@ impl Inode {
         Self {
             kind,
             attributes,
+            modified: None,
+            attribute_changes: 0,
             entries: BTreeMap::new(),
             length: 0,
             pages: BTreeMap::new(),
@@ -129,7 +135,7 @@ impl Inode {
             }
             file.write_all_at(&self.read(run.clone()), run.start)?;
         }
-        Ok(())
+        self.modified.map_or(Ok(()), |time| file.set_modified(time))
     }
 }
 
@@ -152,6 +158,7 @@ impl FileTree {
                 Entry::Vacant(new) => {
                     let mut inode = Inode::new(FileKind::of(&path, &metadata)?, Attributes::of(&metadata));
                     if metadata.is_file() {
+                        inode.modified = Some(metadata.modified()?);
                         inode.load(&File::open(&path)?, &mut budget)?;
                     }
                     *new.insert(tree.add(inode))
@@ -210,12 +217,21 @@ impl FileTree {
         Ok(())
     }
 
+    /// Gives a regular file the contents that it has in another tree, if both have it.
+    pub fn replace_from(&mut self, other: &Self, path: &Path) {
+        if let Some((own, theirs)) = self.find(path).zip(other.find(path))
+            && other.get(theirs).kind == FileKind::File
+        {
+            *self.edit(own) = other.get(theirs).clone();
+        }
+    }
+
     /// Returns a number that is the same for trees with the same paths and contents.
     pub fn digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         for (path, id) in self.files() {
             let inode = self.get(id);
-            (path, &inode.kind, inode.length).hash(&mut hasher);
+            (path, &inode.kind, inode.length, inode.attribute_changes).hash(&mut hasher);
             for (number, page) in &inode.pages {
                 hasher.write_u64(*number);
                 hasher.write_u64(*page.digest.get_or_init(|| {

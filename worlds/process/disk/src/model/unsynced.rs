@@ -5,9 +5,10 @@ use std::ffi::OsString;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::{PAGE, SECTOR};
+use crate::recording::Attributes;
 
 /// Age at which ext4 has committed a name change or a truncation.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,6 +58,8 @@ pub(crate) enum Effect {
         length: u64,
         is_shrink: bool,
     },
+    /// A change of the permissions, the owner or the modification time.
+    Attributes(Attributes),
     Write {
         range: Range<u64>,
         /// The length of the file before the write.
@@ -77,6 +80,9 @@ pub(crate) struct Label {
     pub(crate) path: PathBuf,
     /// The old path of a rename.
     pub(crate) from: Option<PathBuf>,
+    pub(crate) file_kind: Option<Arc<str>>,
+    /// The modification time that the file has once the change is on the disk.
+    pub(crate) modified: Option<SystemTime>,
 }
 
 /// A change that is not durable.
@@ -89,6 +95,8 @@ pub(crate) struct Change {
     pub(crate) is_committed: bool,
     /// True for a page that a failed sync has marked clean.
     pub(crate) is_dropped: bool,
+    /// For a page whose sync has failed, the bytes in it that were not on the disk.
+    pub(crate) dirty: Option<Range<u64>>,
 }
 
 impl Change {
@@ -166,12 +174,52 @@ impl Unsynced {
             label,
             is_committed: false,
             is_dropped: false,
+            dirty: None,
         }));
+    }
+
+    /// Commits the journal of ext4 up to the last change of a file's metadata, which is all that its sync waits for. An
+    /// overwrite changes only the modification time, and `fdatasync` ignores that.
+    pub(super) fn commit_journal_for(&mut self, file: FileId, includes_times: bool) {
+        let last = self.changes.iter().filter(|change| {
+            change.file == file && (includes_times || !change.is_write())
+                || change.entries().any(|entry| entry.0 == file)
+        });
+        if let Some(last) = last.map(|change| change.label.operation).max() {
+            self.commit(|change| !change.is_write() && change.label.operation <= last);
+        }
+    }
+
+    /// Syncs the pages of a file that hold these bytes, and its metadata. Removes and returns the changes that become
+    /// durable, oldest first.
+    pub(super) fn sync_range(&mut self, file: FileId, bytes: &Range<u64>) -> Vec<Arc<Change>> {
+        let mut covered = bytes.start / PAGE * PAGE..bytes.end.next_multiple_of(PAGE);
+
+        // A change is never split. It takes the earlier changes of its sectors with it, which would otherwise undo it.
+        let mut is_durable = |change: &Change| match &change.effect {
+            Effect::Names { .. } => false,
+            Effect::Write { range, .. } if range.end <= covered.start || covered.end <= range.start => false,
+            Effect::Write { range, .. } => {
+                covered.start = covered.start.min(range.start / SECTOR * SECTOR);
+                covered.end = covered.end.max(range.end.next_multiple_of(SECTOR));
+                true
+            }
+            Effect::Resize { is_shrink: true, .. } => {
+                covered = 0..u64::MAX;
+                true
+            }
+            Effect::Resize { .. } | Effect::Attributes(_) => true,
+        };
+        let newest_first = self.changes.drain(..).rev();
+        let (mut durable, rest): (Vec<_>, Vec<_>) =
+            newest_first.partition(|change| change.file == file && !change.is_dropped && is_durable(change));
+        self.changes.extend(rest.into_iter().rev());
+        durable.reverse();
+        durable
     }
 
     /// Syncs a file or a directory. Removes and returns the changes that become durable, oldest first.
     pub(crate) fn sync(&mut self, file: FileId) -> Vec<Arc<Change>> {
-        self.commit(|change| !change.is_write());
         // A durable name change takes the earlier changes of its names with it, even those in other directories.
         let mut needed: BTreeSet<Entry> = BTreeSet::new();
         let (mut durable, mut rest) = (Vec::new(), Vec::new());
@@ -199,8 +247,12 @@ impl Unsynced {
         let (mut pages, mut grown) = (BTreeMap::new(), None);
         for change in self.changes.extract_if(.., is_dirty) {
             if let Effect::Write { range, old_length, .. } = &change.effect {
-                let numbers = range.start / PAGE..range.end.min(length).div_ceil(PAGE);
-                pages.extend(numbers.map(|number| (number, change.label.clone())));
+                for number in range.start / PAGE..range.end.min(length).div_ceil(PAGE) {
+                    let part = range.start.max(number * PAGE)..range.end.min((number + 1) * PAGE);
+                    let (label, dirty) = pages.entry(number).or_insert((change.label.clone(), part.clone()));
+                    *label = change.label.clone();
+                    *dirty = dirty.start.min(part.start)..dirty.end.max(part.end);
+                }
                 grown = (range.end > *old_length).then(|| change.label.clone()).or(grown);
             }
         }
@@ -208,7 +260,7 @@ impl Unsynced {
             let is_shrink = false;
             self.push(file, Effect::Resize { length, is_shrink }, label);
         }
-        for (number, label) in pages.into_iter().filter(|(number, _)| number * PAGE < length) {
+        for (number, (label, dirty)) in pages.into_iter().filter(|(number, _)| number * PAGE < length) {
             let range = number * PAGE..length.min((number + 1) * PAGE);
             let effect = Effect::Write {
                 sectors: read(range.clone()),
@@ -222,6 +274,7 @@ impl Unsynced {
                 label,
                 is_committed: false,
                 is_dropped: true,
+                dirty: Some(dirty),
             }));
         }
         self.has_failed_sync = true;
@@ -277,7 +330,7 @@ impl Unsynced {
         for (index, change) in self.losable(level) {
             let mut fate = wanted.get(&index).cloned();
             match &change.effect {
-                Effect::Names { .. } | Effect::Resize { .. } => {
+                Effect::Names { .. } | Effect::Resize { .. } | Effect::Attributes(_) => {
                     if is_ext4 && is_journal_cut || change.entries().any(|entry| lost_entries.contains(entry)) {
                         fate = Some(Fate::Lost);
                     }
@@ -338,7 +391,9 @@ fn restrict_append(
     let is_hidden_or_paged = |gap: &Range<u64>| {
         gap.start >= length || gap.start.is_multiple_of(PAGE) && gap.end.is_multiple_of(PAGE) && gap.end < length
     };
-    if after.iter().all(is_hidden_or_paged) {
+    // If an append ends in a block that is already allocated, ext4 journals the new length without waiting for the data.
+    let is_zero_tail = |gap: &Range<u64>| gap.end >= length && length <= gap.start.next_multiple_of(PAGE);
+    if after.iter().all(|gap| is_hidden_or_paged(gap) || is_zero_tail(gap)) {
         *gaps = after;
         return fate;
     }

@@ -1,0 +1,109 @@
+//! Groups the files of a recording into kinds, such as `wal/*.log`.
+//!
+//! [`kind_of`] guesses from one name which of its parts vary. That fails for many random names: `state.qzkwpa` could be a
+//! fixed one. A recording shows more, since a program that makes up names creates many that differ in only one word.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::recording::{Action, FileOperation};
+use crate::traps::kind_of;
+
+/// Number of different words of one length, in the same place, from which on they count as random.
+const RANDOM_WORDS_MIN: usize = 6;
+
+/// The place of a word in a path: the kinds of the text around it, and its length.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct WordPlace {
+    before: String,
+    length: usize,
+    after: String,
+}
+
+/// The places at which a program's file names are random.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FileKinds(BTreeSet<WordPlace>);
+
+impl FileKinds {
+    /// Adds the random names among the files that these operations create.
+    pub fn learn<'a>(&mut self, operations: impl Iterator<Item = &'a FileOperation>) {
+        let created =
+            operations.filter(|one| matches!(one.action, Action::Create(..) | Action::Link(_) | Action::Rename(_)));
+        let paths: BTreeSet<String> = created.map(FileOperation::name).collect();
+
+        // A name in a random directory shows only once that directory is known, so this takes a pass for each level.
+        for _ in 0..3 {
+            let mut words: BTreeMap<WordPlace, BTreeSet<String>> = BTreeMap::new();
+            for path in &paths {
+                self.visit_words(path, |place, word| {
+                    _ = words.entry(place.clone()).or_default().insert(kind_of(word))
+                });
+            }
+            words.retain(|_, words| words.len() >= RANDOM_WORDS_MIN);
+            self.0.extend(words.into_keys());
+        }
+    }
+
+    /// Gives an operation the kind of its file.
+    pub fn label(&self, operation: &mut FileOperation) {
+        operation.file_kind = Some(self.of(&operation.name()).into());
+    }
+
+    fn of(&self, path: &str) -> String {
+        match self.0.is_empty() {
+            true => kind_of(path),
+            false => self.visit_words(path, |_, _| {}),
+        }
+    }
+
+    /// Returns the kind of a path, and calls `visit` with each of its words.
+    fn visit_words(&self, path: &str, mut visit: impl FnMut(&WordPlace, &str)) -> String {
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+        let mut kind = String::new();
+        let mut rest = path;
+        for part in path.split_inclusive(is_separator) {
+            let word = part.trim_end_matches(is_separator);
+            let place = WordPlace {
+                before: kind.clone(),
+                length: word.len(),
+                after: kind_of(rest[word.len()..].split('/').next().unwrap_or_default()),
+            };
+            visit(&place, word);
+
+            match self.0.contains(&place) {
+                true => kind.push('*'),
+                false => kind += &kind_of(word),
+            }
+            kind += &kind_of(&part[word.len()..]);
+            rest = &rest[part.len()..];
+        }
+        kind
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_names_share_a_kind_and_fixed_ones_keep_theirs() {
+        let words = ["qzkwpa", "Hxmtuv", "pl_krs", "ZZQRTy", "mnopq7", "uvwxyz"];
+        let paths = words.map(|word| [format!("state.{word}"), format!("jobs/{word}/{word}.tmp")]);
+        let operations = paths
+            .as_flattened()
+            .iter()
+            .map(|path| FileOperation::new(path.as_ref(), Action::Link("a".into())));
+        let mut kinds = FileKinds::default();
+        kinds.learn(Vec::from_iter(operations).iter());
+
+        for (path, kind) in [
+            ("state.unseen", "state.*"),
+            ("jobs/unseen/other_.tmp", "jobs/*/*.tmp"),
+            ("state.new", "state.new"),
+            ("wal/log_17.backup", "wal/log_*.backup"),
+        ] {
+            assert_eq!(kinds.of(path), kind);
+        }
+    }
+}
