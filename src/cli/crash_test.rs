@@ -1,4 +1,4 @@
-//! `tribunal crash-test`: tests one node against the states that a power failure may leave on its disk.
+//! `tribunal crash-test`: tests a node or a cluster against the states that a power failure may leave on its disks.
 
 use clap::Args;
 use tribunal_runner::Registry;
@@ -8,7 +8,7 @@ use tribunal_runner::settings::CrashTestFlags;
 use super::exit::{Exit, usage};
 use super::{ignored, results, run};
 
-/// Flags of `tribunal crash-test`. They are those of `tribunal run --crash-test` that apply to a single node.
+/// Flags of `tribunal crash-test`. They are the most useful ones of `tribunal run --crash-test`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("system", |arg| arg.required(true)))]
 pub struct CrashTestArgs {

@@ -60,11 +60,11 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use clap::{ColorChoice, FromArgMatches as _, Parser, Subcommand};
-
-use self::exit::{Exit, Fatal, usage};
 use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::settings::{secrets, values};
 use tribunal_world_process::embedded;
+
+use self::exit::{Exit, Fatal, usage};
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;
@@ -90,7 +90,7 @@ enum Verb {
     ///
     /// The verdict is the last line of the output.
     Run(Box<run::RunCommand>),
-    /// Test one node or a library against simulated power failures
+    /// Test a cluster, a node or a library against simulated power failures
     ///
     /// Records the file operations of a short run, and builds the states that a disk may hold after a power failure at
     /// each of them. It starts the program on each state, reads everything back, and checks the history.

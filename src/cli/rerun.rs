@@ -109,6 +109,9 @@ struct RerunCommand {
     untrusted: Vec<String>,
 }
 
+/// The file that marks the directory of a finding whose crash state can be started again.
+const CRASH_STATE_FILE: &str = "crash-state.json";
+
 /// The commands that are repeated as they were recorded.
 const RECORDED: [&str; 3] = ["check", "explore", "quorum"];
 
@@ -259,7 +262,11 @@ pub fn run(args: &RerunArgs) -> Exit {
 
 /// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.
 fn prepare(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
-    let absolute = dir.canonicalize()?;
+    let mut absolute = dir.canonicalize()?;
+    let finding = absolute.join(CRASH_STATE_FILE).exists().then(|| absolute.clone());
+    if finding.is_some() {
+        absolute = absolute.join("../..").canonicalize()?;
+    }
     let report = Report::load_within(&absolute, "report.json").ok();
     let elsewhere = RerunCommand::load(&absolute, dir, report.as_ref())?;
     let elsewhere = elsewhere
@@ -284,16 +291,29 @@ fn prepare(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<
         (None, None) => PathBuf::from("runs"),
     };
     let mut recipe = RerunCommand::load(&absolute, &relative(&absolute), report.as_ref())?;
+    // Another version of the system would write other files, so it gets the whole test.
+    let first_finding = || first_cluster_state(&absolute).filter(|_| args.run.system.is_none());
+    if let Some(finding) = finding.or_else(first_finding) {
+        let flag = format!("--crash-state={}", relative(&finding).display());
+        recipe.words.push(flag.clone());
+        recipe.untrusted.push(flag);
+    }
     let name = own_runs_dir.and_then(|_| absolute.parent()?.file_name()?.to_str());
     recipe.apply(args, &runs_dir, name)?;
     Ok((recipe.words, elsewhere.map(Path::to_owned)))
+}
+
+/// Returns the first finding of a cluster's crash test. Another tour might take minutes to reach such a state again.
+fn first_cluster_state(dir: &Path) -> Option<PathBuf> {
+    let finding = dir.join("findings/1");
+    (finding.join(CRASH_STATE_FILE).exists() && finding.join("n1").exists()).then_some(finding)
 }
 
 /// Returns the command that repeats the run in `dir`, for the closing lines.
 pub fn command(dir: &Path, report: &Report) -> String {
     let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
     match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
-        (Ok(recipe), _) if !recipe.untrusted.is_empty() => command + " --trust",
+        (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_state(dir).is_some() => command + " --trust",
         (Err(_), Some(recorded)) => recorded.clone(),
         _ => command,
     }

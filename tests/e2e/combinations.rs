@@ -14,11 +14,12 @@ use self::systems::{Host, TestSystem};
 use self::workspace::Workspace;
 
 /// The command lines. `blocked` is a file, and `failed` is the directory of a run with a violation.
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 12] = [
     "bench --system SYSTEM --runs-dir blocked",
     "campaign campaign.toml --runs-dir blocked",
     "cluster --system SYSTEM --runs-dir blocked",
     "crash-test --system SYSTEM --runs-dir blocked",
+    "crash-test --system SYSTEM --nodes 3 --runs-dir blocked",
     "doctor SYSTEM --runs-dir blocked",
     "quorum --system SYSTEM --runs-dir blocked",
     "rerun failed --system SYSTEM --runs-dir blocked",
@@ -40,6 +41,10 @@ fn cause_of_rejection(line: &str, system: &TestSystem, host: Host) -> Option<&'s
         ("crash-test", Host::Compose) => Some("run the image with `image` in [node]"),
         ("crash-test", Host::Ssh) => Some("its nodes run on SSH hosts"),
         ("crash-test", Host::Running) => Some("its nodes are already running"),
+        ("crash-test", _) if line.contains("--nodes") => {
+            let is_embedded = system.is_file() && !system.has_key(&["node"]) && !system.has_key(&["role"]);
+            is_embedded.then_some("an embedded engine")
+        }
         ("crash-test", _) if system.has_key(&["role"]) => Some("has several roles"),
         ("crash-test", _) if system.has_key(&["node", "min_count"]) => Some("`min_count`"),
         ("bench" | "quorum", _) if !system.has_etcd_api() => Some("does not use etcd's API"),

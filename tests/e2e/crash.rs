@@ -1,6 +1,8 @@
 //! `tribunal crash-test`, on small embedded stores that each have one classic crash bug.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+mod cluster;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +16,9 @@ use tribunal_runner::Test;
 use crate::support;
 
 /// Each store, with words from the finding of its bug.
-const STORES: [(&str, &str); 15] = [
+const STORES: [(&str, &str); 17] = [
+    ("dsync-header", "write to db (offset 8"),
+    ("ignored-sync-error", "A sync of log failed"),
     ("rename-without-sync", "write to new"),
     ("dir-after-rename", "No sync of the data directory"),
     ("commit-before-data", "db"),
@@ -101,8 +105,8 @@ fn every_class_of_bug_is_found_and_explained() {
 fn the_corrected_stores_pass() {
     let Some(directory) = stores() else { return };
     // Without their bugs, the other stores are the same as one of these.
-    let distinct =
-        "truncate-large commit-in-header commit-in-log log-deleted-early mmap-without-sync sync-retry dir-after-create";
+    let distinct = "truncate-large commit-in-header commit-in-log log-deleted-early mmap-without-sync sync-retry \
+         dir-after-create dsync-header random-names";
     for store in distinct.split(' ') {
         assert_passes(&directory, &format!("--system stores.toml:store={store},bug=off"));
     }
@@ -262,4 +266,41 @@ fn node_with_a_setup_and_routed_clients_starts() {
     fs::write(directory.path().join("routed.toml"), file).expect("written");
 
     assert_passes(&directory, "--system routed.toml:store=dir-after-create,bug=off");
+}
+
+#[test]
+fn call_that_the_disk_rejects_is_not_blamed_on_the_store() {
+    let Some(directory) = stores() else { return };
+    let (code, output) = tribunal(&directory, "crash-test --system stores.toml:store=unnamed-file");
+    assert!(code == 3 && output.contains("O_TMPFILE"), "{output}");
+
+    // A store that does without the call gets no such excuse.
+    assert_found(
+        &directory,
+        "stores.toml:store=probes-and-never-syncs",
+        "cannot see sync(2)",
+    );
+}
+
+#[test]
+fn server_toy_passes_until_large_values_are_not_synced() {
+    let Some(directory) = stores() else { return };
+    assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);
+    assert_passes(&directory, "--system toy/store.toml");
+
+    for (name, old, new) in [
+        ("store.toml", "[client]", "[client]\nvalue_bytes = 9000"),
+        ("client.py", "int(said.split()[1])", "said.split()[1]"),
+        (
+            "server.py",
+            "        os.fsync(log)",
+            "        len(value) > 4096 or os.fsync(log)",
+        ),
+    ] {
+        let path = directory.path().join("toy").join(name);
+        let text = fs::read_to_string(&path).expect("read");
+        assert!(text.contains(old), "{name} lacks {old}");
+        fs::write(path, text.replace(old, new)).expect("written");
+    }
+    assert_found(&directory, "toy/store.toml", "the write to log");
 }

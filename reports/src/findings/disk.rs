@@ -73,6 +73,8 @@ pub(super) fn table(dir: &Path, number: usize) -> Option<TemplateValue> {
     for row in rows.iter().filter(|row| !row.file.is_empty()) {
         lanes.extend((!lanes.contains(&&*row.file)).then_some(&*row.file));
     }
+    let node_number = |lane: &&str| lane.strip_prefix('n')?.parse::<u16>().ok();
+    lanes.sort_by_key(node_number);
     let is_crowded = lanes.len() > LANES_MAX;
     if is_crowded {
         lanes.splice(LANES_MAX - 1.., ["other files"]);

@@ -105,16 +105,21 @@ pub(crate) trait Driver {
     /// Starts the cluster in real time, runs the phases, and stops it.
     fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)>;
 
-    /// Checks that the backend can have the node of a crash test.
-    fn require_single_node(&self) -> anyhow::Result<()> {
+    /// Checks that the backend can have the nodes of a crash test.
+    fn require_crash_test(&self, _nodes: Option<u16>) -> anyhow::Result<()> {
         anyhow::bail!(
             "a crash test needs a real process that Tribunal starts; pass a system file to `tribunal crash-test`"
         )
     }
 
-    /// Returns the configuration of one node on a recording disk in `dir`, if the backend can have one.
-    fn single_node(&self, _spec: &RunSpec, _dir: &Path) -> Option<ClusterConfig> {
-        None
+    /// Returns the configuration of a crash test's nodes in `dir`. Removes the system's `options` if they cannot apply.
+    fn crash_test_cluster(
+        &self,
+        _spec: &RunSpec,
+        _options: &mut Vec<String>,
+        _dir: &Path,
+    ) -> anyhow::Result<ClusterConfig> {
+        anyhow::bail!("this backend has no recording disks")
     }
 
     /// Looks for the request that made the replicas diverge, if they did.

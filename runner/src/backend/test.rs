@@ -59,14 +59,17 @@ impl Test {
         let mut selection = selection.clone();
         if config.crash_test {
             // This comes first, or the error would blame a setting that the user has not made.
-            backend.driver().require_single_node()?;
+            backend.driver().require_crash_test(config.nodes)?;
             selection
                 .command
                 .get_or_insert_with(|| crash_test::command(&config.with_seed(seed)));
-            crash_test::restrict_settings(&mut config)?;
+            crash_test::restrict_settings(&mut config, &backend.driver().traits())?;
         }
         let extensions = backend.driver().apply_system_file(&mut config, &mut registry)?;
-        let capabilities = backend.driver().probe(&config, seed)?;
+        let mut capabilities = backend.driver().probe(&config, seed)?;
+        if config.crash_test && config.nodes > Some(1) {
+            capabilities.defaults.time_limit = crash_test::CLUSTER_TIME_LIMIT;
+        }
         let is_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
         let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_file);
         let request = Request {

@@ -299,7 +299,7 @@ impl CoverageAccount<'_> {
     }
 }
 
-fn may_be_a_log(path: &Path) -> bool {
+pub(crate) fn may_be_a_log(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     ["log", ".out", ".err", ".txt", "trace"]
         .iter()

@@ -183,6 +183,14 @@ pub(crate) struct SystemTraits {
     pub routes_to_leader: bool,
     /// True if such a system promises that any majority elects a leader.
     pub promises_failover: bool,
+    /// True if the client opens the data itself, so that there can be only one.
+    pub is_embedded: bool,
+    /// True for the bundled store, and for etcd since 3.6.
+    pub takes_catchup_entries: bool,
+    /// The size to which a client program's values are padded.
+    pub value_bytes: Option<u32>,
+    /// The network that the system file asks for.
+    pub network: Option<NetworkMode>,
     pub replica_comparison: ReplicaComparison,
     /// The disk that the nodes have unless they use Tribunal's file system.
     pub disk: DiskModel,
@@ -219,6 +227,10 @@ impl SystemTraits {
             leadership: Leadership::Elected,
             routes_to_leader: false,
             promises_failover: false,
+            is_embedded: false,
+            takes_catchup_entries: false,
+            value_bytes: None,
+            network: None,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,
             may_hold_old_data: false,

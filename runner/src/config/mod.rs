@@ -1,6 +1,5 @@
 //! What the user requested and what a backend can do, resolved to a [`spec::RunSpec`]; and the traits that users implement.
 
-#[cfg(feature = "bundled")]
 pub(crate) mod accepted;
 pub(crate) mod capabilities;
 pub(crate) mod check;
@@ -16,6 +15,8 @@ pub(crate) mod resolve;
 pub(crate) mod search_table;
 pub mod settings;
 pub(crate) mod spec;
+#[cfg(feature = "bundled")]
+pub(crate) mod variation;
 
 pub use self::check::{Check, CheckResult, History};
 pub use self::client::{BoxClient, ClientContext, ClientFactory, Node};

@@ -9,7 +9,7 @@ use tribunal_checker::{Consistency, Options, convergence};
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
-use tribunal_workload::definition::{GeneratorContext, Workload};
+use tribunal_workload::definition::{GeneratorContext, Protocol, Workload};
 use tribunal_workload::{ClientIndex, Generator, Mix, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
@@ -257,6 +257,15 @@ impl RunSpec {
             context.key_prefix = format!("{}-{}/", self.record.started, self.seed);
         }
         self.clients.workload.generator(&context)
+    }
+
+    /// Returns the size of the largest values, or 0 if the values are plain numbers.
+    pub fn padded_value_bytes(&self) -> u32 {
+        match self.clients.factory.protocol() {
+            _ if self.clients.workload.name() != "register" => 0,
+            Protocol::Etcd => self.clients.value_bytes,
+            _ => self.system.value_bytes.unwrap_or(0),
+        }
     }
 
     fn read_share(&self) -> Option<f64> {

@@ -59,6 +59,8 @@ built_in! {
     // Crash tests
     CrashRecovery: Safety, "crash-recovery", "The node recovers from every crash state";
     CrashSituation: Coverage, "", "";
+    TourStep: Coverage, "", "";
+    BareQuorum: Coverage, "bare-quorum", "A bare quorum recovered alone";
     Recordings: Coverage, "recordings", "Recordings were complete";
 
     // Campaigns and searches

@@ -9,6 +9,7 @@ import struct
 import sys
 import time
 import zlib
+from contextlib import suppress
 
 BUG = sys.argv[3] == "on"
 RECORD = struct.Struct("<qq")
@@ -233,6 +234,56 @@ class SyncRetry(Store):
             super().add(element)
         except OSError:
             sync("log") if BUG else super().add(element)
+
+
+class IgnoredSyncError(Store):
+    """The next record rewrites the dropped page, so only a crash right after the acknowledgment shows the loss."""
+
+    def add(self, element: int) -> None:
+        with suppress(OSError if BUG else KeyError):
+            super().add(element)
+
+
+class DsyncHeader(Store):
+    """Expects a synchronous write of its header to protect the whole file."""
+
+    def recover(self) -> list[int]:
+        return records(contents("db")[8192:])
+
+    def add(self, element: int) -> None:
+        put("db", 8192 + 16 * len(self.elements), record(element))
+        put("db", 0, record(len(self.elements) + 1), os.O_DSYNC)
+        if not BUG:
+            sync("db")
+
+
+class RandomNames(Snapshot):
+    """Has no bug, but a new file name for each write."""
+
+    def add(self, element: int) -> None:
+        path = "snapshot." + bytes(ord("g") + byte % 20 for byte in os.urandom(8)).decode()
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT)
+        os.write(descriptor, self.encode(element))
+        os.fsync(descriptor)
+        os.close(descriptor)
+        os.rename(path, "snapshot")
+        sync(".")
+
+
+class UnnamedFile(Store):
+    """Has no bug, but needs a call that the simulated disk lacks."""
+
+    def add(self, element: int) -> None:
+        if len(self.elements) > 3:
+            os.close(os.open(".", os.O_WRONLY | os.O_TMPFILE))
+        super().add(element)
+
+
+class ProbesAndNeverSyncs(Store):
+    def add(self, element: int) -> None:
+        with suppress(OSError):
+            os.close(os.open(".", os.O_WRONLY | os.O_TMPFILE))
+        put("log", 16 * len(self.elements), record(element))
 
 
 class LongFirstStart(Store):

@@ -26,6 +26,11 @@ class Bug(Enum):
     SNAPSHOT_NOT_LOADED = "snapshot-not-loaded"
     SNAPSHOT_KEEPS_DELETED = "snapshot-keeps-deleted"
 
+    # Catch-up
+    TERM_BEFORE_ENTRIES = "term-before-entries"
+    RECEIVED_SNAPSHOT_NOT_SYNCED = "received-snapshot-not-synced"
+    OVERWRITTEN_TAIL_RETURNS = "overwritten-tail-returns"
+
     @property
     def is_on(self) -> bool:
         return self in _switched_on

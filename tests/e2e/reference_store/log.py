@@ -38,7 +38,11 @@ class Log:
         self._entries: list[Entry] = []
         for record in saved:
             after = Position(*record["after"])
-            self._entries[after.slot - self.base.slot :] = [Entry(*entry) for entry in record["entries"]]
+            entries = [Entry(*entry) for entry in record["entries"]]
+            if Bug.OVERWRITTEN_TAIL_RETURNS.is_on:
+                self._entries += entries[self.last.slot - after.slot :]
+            else:
+                self._entries[after.slot - self.base.slot :] = entries
 
     @property
     def last(self) -> Position:

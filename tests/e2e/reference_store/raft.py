@@ -174,7 +174,7 @@ class Node:
     def request_for(self, peer: str) -> Message | None:
         header = {"term": self.term, "from": self.name, "read": self.latest_read}
         if self.role is Role.CANDIDATE and peer not in self.votes:
-            return {**header, "type": "vote", "last": self.log.last}
+            return {**header, "type": "vote", "last": self.storage.progress}
         if self.role is not Role.LEADER:
             return None
 
@@ -219,13 +219,14 @@ class Node:
 
         self.role = Role.FOLLOWER
         self.leader = request["from"]
+        self.storage.follow_leader()
         response = self._on_append(request) if request["type"] == "append" else self._on_install(request)
         self._postpone_election()
         return response
 
     def _on_vote(self, request: Message) -> Message:
         candidate = request["from"]
-        is_up_to_date = Position(*request["last"]) >= self.log.last or Bug.VOTES_FOR_STALE_LOG.is_on
+        is_up_to_date = Position(*request["last"]) >= self.storage.progress or Bug.VOTES_FOR_STALE_LOG.is_on
         if is_up_to_date and self.storage.vote is None:
             self.storage.save_vote(self.term, candidate)
             self._postpone_election()

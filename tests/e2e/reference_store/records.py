@@ -48,10 +48,10 @@ def replace(path: str, record: Any) -> None:
     publish(f"{path}.new", path)
 
 
-def stage(temporary: str, record: Any) -> None:
+def stage(temporary: str, record: Any, *, sync: bool = True) -> None:
     """Writes the new file. This is the first half of `replace`."""
     file = open_for_append(temporary, os.O_TRUNC)
-    append(file, record, sync=not Bug.RENAME_BEFORE_SYNC.is_on)
+    append(file, record, sync=sync and not Bug.RENAME_BEFORE_SYNC.is_on)
     os.close(file)
 
 

@@ -7,6 +7,7 @@ from machine import Machine, Snapshot
 
 VOTE_FILE = "vote"
 SNAPSHOT_FILE = "snapshot"
+FOLLOWED_TERM_FILE = "followed"
 
 
 class Storage:
@@ -34,12 +35,24 @@ class Storage:
         if Bug.VOTE_REBUILT_FROM_LOG.is_on:
             self.term = self.log.last.term
 
+        self._followed_term: int = max(records.read(FOLLOWED_TERM_FILE), default=0)
+
         print(f"recovered a snapshot at slot {self.covered.slot} and a log up to slot {self.log.last.slot}")
 
     @property
     def covered(self) -> Position:
         """The last entry that the snapshot includes."""
         return Position(*self.snapshot["applied"])
+
+    @property
+    def progress(self) -> Position:
+        """What elections compare. Without bugs, it is the last entry."""
+        return Position(max(self.log.last.term, self._followed_term), self.log.last.slot)
+
+    def follow_leader(self) -> None:
+        if Bug.TERM_BEFORE_ENTRIES.is_on and self._followed_term < self.term:
+            records.replace(FOLLOWED_TERM_FILE, self.term)
+            self._followed_term = self.term
 
     def save_vote(self, term: int, vote: str | None) -> None:
         if not (Bug.VOTE_NOT_PERSISTED.is_on or Bug.VOTE_REBUILT_FROM_LOG.is_on):
@@ -51,7 +64,7 @@ class Storage:
     def stage_snapshot(snapshot: Snapshot, origin: str) -> str:
         """Writes a temporary file and returns its name. Snapshots of different origins can be staged at once."""
         temporary = f"{SNAPSHOT_FILE}.{origin}"
-        records.stage(temporary, snapshot)
+        records.stage(temporary, snapshot, sync=origin != "received" or not Bug.RECEIVED_SNAPSHOT_NOT_SYNCED.is_on)
         return temporary
 
     def publish_snapshot(self, snapshot: Snapshot, temporary: str, keep: int) -> None:

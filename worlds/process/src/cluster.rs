@@ -39,6 +39,7 @@ mod monitor;
 mod named;
 mod node;
 mod probes;
+mod recorded;
 mod restarts;
 mod single;
 mod slow;
@@ -72,6 +73,8 @@ use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
 use self::probes::Probes;
+#[doc(hidden)]
+pub use self::recorded::RecordedCluster;
 pub use self::single::SingleNode;
 pub use self::start_options::StartOptions;
 pub use self::status::NodeStatus;

@@ -2,21 +2,22 @@
 
 mod built_in;
 mod command;
+mod padding;
 mod routing;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub(crate) use built_in::BuiltInConnection;
+pub(crate) use command::{ClientStart, CommandClient};
+pub(crate) use padding::Padding;
+pub(crate) use routing::KnownLeader;
+use routing::Router;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::{Call, Client, Failure, Response};
-
-pub(crate) use built_in::BuiltInConnection;
-pub(crate) use command::{ClientStart, CommandClient};
-pub(crate) use routing::KnownLeader;
-use routing::Router;
 
 /// Maximum number of different errors; further ones are only counted.
 const PROTOCOL_ERRORS_MAX: usize = 20;
@@ -50,6 +51,7 @@ pub struct MessageClient {
     /// The transport to `node`, and to each node to which the client can move.
     transports: BTreeMap<NodeId, Transport>,
     router: Option<Router>,
+    pub(crate) padding: Option<Padding>,
 }
 
 /// The way in which a client's requests reach one node.
@@ -81,6 +83,7 @@ impl MessageClient {
             node,
             transports: [(node, transport)].into(),
             router: None,
+            padding: None,
         }
     }
 
@@ -94,6 +97,7 @@ impl MessageClient {
 
     /// Names the workload in the `init` request of the client's processes.
     pub(crate) fn set_workload(&mut self, name: &str) {
+        self.padding = self.padding.filter(|_| name == "register");
         for transport in self.transports.values_mut() {
             if let Transport::Command(client) = transport {
                 client.workload = Some(name.to_owned());
@@ -144,12 +148,19 @@ impl Client for MessageClient {
     }
 
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
-        let Call::Message(body) = call else {
+        let Call::Message(mut body) = call else {
             return Err(Failure::NotSent(
                 "this client only supports the message protocol".to_owned(),
             ));
         };
-        let response = self.transport().send_request(body, within).await;
+        if let Some(padding) = self.padding {
+            padding.pad(&mut body);
+        }
+        let mut response = self.transport().send_request(body, within).await;
+        if let (Some(padding), Ok(response)) = (self.padding, &mut response) {
+            padding.unpad(response);
+        }
+
         if let Some(router) = &mut self.router {
             let is_unavailable = |code: ErrorCode| code == ErrorCode::TEMPORARILY_UNAVAILABLE || !code.is_definite();
             let has_failed = |body: &Body| body.as_error().is_some_and(|(code, _)| is_unavailable(code));

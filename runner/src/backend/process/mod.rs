@@ -15,7 +15,6 @@ use tribunal_history::file::replace;
 use tribunal_history::{AnomalyClass, FaultKind, NodeId, Report, Schedule};
 use tribunal_reports::shell_word;
 use tribunal_workload::definition::Protocol;
-use tribunal_world_process::cluster::SingleNode;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route};
@@ -31,6 +30,7 @@ use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
+use crate::config::variation::with_options;
 use crate::config::{Registry, RunConfig};
 use crate::execution::ActiveRun;
 use crate::output::RunError;
@@ -56,6 +56,8 @@ pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
 impl Driver for System {
     fn traits(&self) -> SystemTraits {
         let mut traits = SystemTraits::new(format!("{} {}", self.name(), self.version()).trim_end().to_owned());
+        traits.takes_catchup_entries = self.keeps_entries();
+        traits.network = NetworkMode::of(self);
         traits.program = Some(self.program().to_owned());
         match self {
             Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
@@ -174,19 +176,40 @@ impl Driver for System {
         Box::pin(cluster::run(self, run))
     }
 
-    fn require_single_node(&self) -> anyhow::Result<()> {
-        let fits = self.require_local_nodes().and_then(|()| self.require_size(1));
-        fits.with_context(|| format!("a crash test needs one node of {} on this machine", self.name()))
+    fn require_crash_test(&self, nodes: Option<u16>) -> anyhow::Result<()> {
+        let name = self.name();
+        self.require_local_nodes()
+            .with_context(|| format!("a crash test needs the nodes of {name} on this machine"))?;
+        if nodes.is_none() {
+            self.require_size(1)
+                .with_context(|| format!("without --nodes, a crash test has one node of {name}"))?;
+        }
+        Ok(())
     }
 
-    fn single_node(&self, spec: &RunSpec, dir: &Path) -> Option<ClusterConfig> {
-        let config = ClusterConfig {
+    fn crash_test_cluster(
+        &self,
+        spec: &RunSpec,
+        options: &mut Vec<String>,
+        dir: &Path,
+    ) -> anyhow::Result<ClusterConfig> {
+        let mut system = self.clone();
+        if !options.is_empty() {
+            let varied = System::parse(&with_options(spec.config.system(), options), DiskMode::Real.name(), &[])?;
+
+            // All workers share one build.
+            match varied.file().map(|file| &file.build) == self.file().map(|file| &file.build) {
+                true => system = varied,
+                false => options.clear(),
+            }
+        }
+        Ok(ClusterConfig {
             heartbeat: spec.cluster.heartbeat,
             election: spec.cluster.election_timeout,
             snapshots: spec.config.snapshots(),
-            ..ClusterConfig::new(self.clone(), 1, dir)
-        };
-        SingleNode::is_possible(self).then_some(config)
+            seed: spec.seed,
+            ..ClusterConfig::new(system, spec.cluster.nodes, dir)
+        })
     }
 
     fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
@@ -239,7 +262,9 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     // The run reports a mistake in the file.
     let details = file.details().unwrap_or_default();
     traits.routes_to_leader = details.route == Route::Leader;
-    traits.promises_failover = details.promises_failover;
+    traits.promises_failover = details.promises_failover();
+    traits.is_embedded = details.is_embedded();
+    traits.value_bytes = details.value_bytes();
     traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
     for (workload, functions) in file.functions_by_name() {
         traits.functions.insert(workload.to_owned(), functions);

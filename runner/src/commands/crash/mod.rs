@@ -1,45 +1,58 @@
-//! Crash tests: one node is started on many of the states that a power failure may leave on its disk.
+//! Crash tests: a node or a cluster is started on many of the states that a crash may leave on its disks.
 //!
-//! Each worker has a node of its own. It records a short run, builds crash states from that recording,
-//! and recovers from each. It tries only its own recordings, because programs store their paths and addresses in their
-//! files. The workers share what they have seen, so that they try different things.
+//! Each worker has nodes of its own. It records a short run, builds crash states from that recording, and recovers from
+//! each. It tries only its own recordings, because programs store their paths and addresses in their files. The workers
+//! share what they have seen, so that they try different things. A single node is a cluster whose only quorum is itself.
 //!
-//! | Module | Job |
+//! | Modules | Job |
 //! |---|---|
-//! | `execute` | runs the node once, with a workload or a recovery |
-//! | `recording` | turns such a run into crash states and their histories |
+//! | `plan` | what the system's settings and promises allow |
+//! | `execute`, `nodes`, `client` | one run of the nodes, on recording disks |
+//! | `workload`, `tour`, `recover` | what happens in such a run |
+//! | `recording`, `history` | turn a run into crash states and their histories |
 //! | `queue` | decides which state comes next |
-//! | `search` | the loop of a worker |
-//! | `search::reduce` | confirms and reduces a failing state |
-//! | `explain`, `properties`, `report` | the findings, the coverage and the verdict |
+//! | `search` | the loop of a worker, which also reduces the states that fail |
+//! | `symptom`, `finding`, `explain`, `picture`, `saved` | a failure, its description and its files |
+//! | `results`, `properties`, `report` | the coverage and the verdict |
 #![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
 
+mod client;
 mod execute;
 mod explain;
+mod finding;
+mod history;
+mod nodes;
+mod picture;
+mod plan;
 mod properties;
 mod queue;
 mod recording;
+mod recover;
 mod report;
+mod results;
+mod saved;
 mod search;
+mod symptom;
+mod tour;
+mod workload;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tribunal_history::{Event, Report};
+use tribunal_history::Report;
 use tribunal_reports::shell_word;
 use tribunal_world_process::Harness;
-use tribunal_world_process::disk::model::Level;
 
-use self::explain::CrashFinding;
+use self::plan::CrashPlan;
 use self::queue::TryCounts;
-use self::recording::CrashKind;
+use self::results::SearchResults;
 use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
+use crate::support::job_limit::JobLimit;
 use crate::support::threads::{block_on, blocking, cores, lock, on_threads};
 use crate::verdict::outcome::ExitPolicy;
 
@@ -49,13 +62,18 @@ const WORKERS_DIR: &str = "workers";
 /// Longest time by which a test extends its default time limit to reach the coverage that a pass needs.
 const OVERTIME_MAX: Duration = Duration::from_secs(150);
 
+const CLUSTERS_PER_CORE_MAX: usize = 4;
+
+/// Time that a new worker needs to record a tour and to try some of its states.
+const ADMISSION_TIME_MIN: Duration = Duration::from_secs(45);
+
 /// Interval at which the display is refreshed.
 const TICK: Duration = Duration::from_millis(100);
 
 /// What the workers of a crash test share.
 struct SharedSearch {
     test: Test,
-    level: Level,
+    plan: CrashPlan,
     dir: PathBuf,
     began: Instant,
     /// The end of the search. It is set once the system is built.
@@ -64,50 +82,11 @@ struct SharedSearch {
     stop: AtomicBool,
     /// Takes the errors of the workers.
     harness: Harness,
+    /// The number of workers that may run, and of those that are trying crash states.
+    admitted_workers: AtomicUsize,
+    recovering_workers: AtomicUsize,
     tries: TryCounts,
     results: Mutex<SearchResults>,
-}
-
-/// What the workers have found so far.
-#[derive(Default)]
-struct SearchResults {
-    /// The digests of the states that were tried.
-    seen: HashSet<u64>,
-    tried: BTreeMap<CrashKind, u64>,
-    /// The kinds of crash for which some state or recording was still waiting.
-    waiting: BTreeSet<CrashKind>,
-    /// Recovered states that had an acknowledged write, and whose reads were checked.
-    witnesses: u64,
-    /// The numbers of recordings of the workload that were used completely, and only in part.
-    whole_recordings: u64,
-    truncated_recordings: u64,
-    /// The time for which the test went on after its time limit.
-    overtime: Duration,
-    /// States that recovered only with more time or a new client, and the first problem of the last one.
-    retried: (u64, String),
-    failed: u64,
-    /// States whose check gave no verdict, and the reason for the last one.
-    undecided: (u64, String),
-    /// The coverage of the workload's recordings, by the kind of the operation before the crash.
-    coverage: BTreeMap<String, KindCoverage>,
-    findings: Vec<CrashFinding>,
-    /// The headlines of findings that have not been displayed yet.
-    news: Vec<String>,
-    /// The history of the first recording.
-    history: Vec<Event>,
-    /// The exit of the node during a workload without any fault.
-    unprovoked_exit: Option<String>,
-}
-
-#[derive(Default)]
-struct KindCoverage {
-    /// True if a worker's first recording has it. A pass must have tried all of those.
-    is_required: bool,
-    points: u64,
-    points_tried: u64,
-    /// An estimate, since it is often too large to count.
-    states: f64,
-    states_tried: u64,
 }
 
 impl SharedSearch {
@@ -130,8 +109,58 @@ impl SharedSearch {
         // The default time limit is too short for a node that starts slowly.
         let mut results = lock(&self.results);
         results.overtime = overtime;
-        let needs_more = results.findings.is_empty() && properties::shortfall(&results).is_some();
+        let needs_more = results.findings.is_empty() && properties::shortfall(&results, &self.plan).is_some();
         !needs_more || overtime >= OVERTIME_MAX
+    }
+
+    fn time_left(&self) -> Option<Duration> {
+        Some(self.deadline.get()?.saturating_duration_since(Instant::now()))
+    }
+
+    /// Runs the workers, and returns when all have ended.
+    fn run_workers(&self) {
+        if let Some(directory) = &self.test.spec.config.crash_state {
+            return self.run_worker(saved::start_again(self, directory));
+        }
+
+        let count = match self.plan.is_cluster {
+            true => cores() * CLUSTERS_PER_CORE_MAX,
+            false => self.admitted_workers.load(Ordering::SeqCst),
+        };
+        let numbers = AtomicUsize::new(0);
+        on_threads(count, || {
+            let number = numbers.fetch_add(1, Ordering::SeqCst);
+
+            // The first worker builds the system while the others wait.
+            let may_start = || {
+                number == 0 || self.deadline.get().is_some() && number < self.admitted_workers.load(Ordering::SeqCst)
+            };
+            while !may_start() {
+                if self.is_over() {
+                    return;
+                }
+                std::thread::sleep(TICK / 5);
+            }
+            self.run_worker(search::work(self, number));
+        });
+    }
+
+    fn run_worker(&self, work: impl Future<Output = anyhow::Result<()>>) {
+        if let Err(error) = block_on(self.harness.scope(work)) {
+            self.harness.report(error);
+        }
+    }
+
+    /// Adds a worker if the machine is idle although most workers are trying states, as with long election timeouts. Tours
+    /// mostly wait, so they say nothing about that.
+    fn admit_worker(&self, limit: &mut JobLimit) {
+        let admitted = self.admitted_workers.load(Ordering::SeqCst);
+        if self.recovering_workers.load(Ordering::SeqCst) * 3 < admitted * 2 {
+            *limit = JobLimit::new();
+        } else if self.time_left() > Some(ADMISSION_TIME_MIN) {
+            self.admitted_workers
+                .fetch_max(limit.current(admitted), Ordering::SeqCst);
+        }
     }
 }
 
@@ -143,30 +172,31 @@ pub(crate) async fn run(
     mut interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf), RunError> {
     let (dir, _, digests) = files::begin(test)?;
-    let is_ext4 = test.spec.config.filesystem.as_deref() == Some("ext4");
+    let plan = CrashPlan::of(&test.spec);
+    let obstacle = plan.obstacle(&test.spec);
     let shared = Arc::new(SharedSearch {
         test: test.clone(),
-        level: if is_ext4 { Level::Ext4 } else { Level::Posix },
+        plan,
         dir: dir.path().to_owned(),
         began: Instant::now(),
         deadline: OnceLock::new(),
-        stop: AtomicBool::new(false),
+        stop: AtomicBool::new(obstacle.is_some()),
         harness: Harness::default(),
+        // A worker waits for its nodes for at least a third of the time.
+        admitted_workers: AtomicUsize::new((cores() * 3).div_ceil(2)),
+        recovering_workers: AtomicUsize::new(0),
         tries: TryCounts::default(),
-        results: Mutex::default(),
+        results: Mutex::new(SearchResults {
+            obstacle,
+            ..SearchResults::default()
+        }),
     });
     let mut workers = std::pin::pin!(blocking({
-        let (shared, numbers) = (Arc::clone(&shared), AtomicUsize::new(0));
-        move || {
-            // A worker waits for its node for about a third of the time.
-            on_threads((cores() * 3).div_ceil(2), || {
-                let work = search::work(&shared, numbers.fetch_add(1, Ordering::SeqCst));
-                if let Err(error) = block_on(shared.harness.scope(work)) {
-                    shared.harness.report(error);
-                }
-            })
-        }
+        let shared = Arc::clone(&shared);
+        move || shared.run_workers()
     }));
+
+    let mut limit = JobLimit::new();
     let mut is_interrupted = false;
     let ended = loop {
         tokio::select! {
@@ -175,15 +205,15 @@ pub(crate) async fn run(
             () = tokio::time::sleep(TICK) => {}
         }
         shared.stop.fetch_or(is_interrupted, Ordering::SeqCst);
+        shared.admit_worker(&mut limit);
+
         let mut results = lock(&shared.results);
         for headline in results.news.drain(..) {
             progress.notice(&format!("VIOLATED: {headline}"));
         }
-        let left = shared
-            .deadline
-            .get()
-            .map(|end| end.saturating_duration_since(Instant::now()));
-        let elapsed = left.map_or(Duration::ZERO, |left| test.spec.time_limit.saturating_sub(left));
+        let elapsed = shared
+            .time_left()
+            .map_or(Duration::ZERO, |left| test.spec.time_limit.saturating_sub(left));
         progress.crash_states(elapsed, results.tried.values().sum(), results.failed);
     };
     if let Err(error) = ended {
@@ -197,7 +227,9 @@ pub(crate) async fn run(
     // The logs explain a node that did not start or has exited.
     if !shared.harness.has_failed() && results.unprovoked_exit.is_none() {
         let workers = dir.path().join(WORKERS_DIR);
-        if let Err(error) = std::fs::remove_dir_all(&workers) {
+        if workers.exists()
+            && let Err(error) = std::fs::remove_dir_all(&workers)
+        {
             let path = shell_word(&workers.to_string_lossy());
             progress.notice(&format!("cannot remove {path}: {error}"));
         }

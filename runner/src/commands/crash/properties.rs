@@ -7,8 +7,9 @@ use tribunal_history::Property;
 use tribunal_history::text::listed;
 use tribunal_reports::{grouped, plural};
 
-use super::recording::{CrashKind, OPERATIONS_MAX};
-use super::{KindCoverage, SearchResults};
+use super::plan::CrashPlan;
+use super::recording::CrashKind;
+use super::results::{KindCoverage, SearchResults};
 use crate::checks::exercised;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
@@ -33,32 +34,121 @@ const SITUATIONS: [(CrashKind, &str, &str); 3] = [
 ];
 
 pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<String>) -> Vec<Property> {
-    let mut properties = vec![recovery(results)];
+    let status = errors
+        .first()
+        .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
+    let mut properties = vec![recovery(results, spec)];
+
+    // More time would not help in these cases, so no property should suggest it.
+    if let Some(obstacle) = &results.obstacle {
+        properties.push(BuiltIn::PowerFailure.property(Assessment::untested(obstacle).required()));
+    } else if spec.config.crash_state.is_none() && errors.is_empty() {
+        add_coverage(results, spec, &mut properties);
+    }
+    properties.push(harness_status("harness", "Test machine", status));
+    properties
+}
+
+fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Property>) {
+    let plan = CrashPlan::of(spec);
     if let Some(exit) = &results.unprovoked_exit {
         properties.push(BuiltIn::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
     }
-    properties.extend([crash_points(results, spec.time_limit), recordings(results)]);
-    properties.extend(exercised::property(&properties, &[], None).or_else(|| exercised::unreachable_check(spec)));
+    properties.extend([
+        crash_points(results, &plan, spec.time_limit),
+        recordings(results, &plan),
+    ]);
+    properties.extend(exercised::property(properties, &[], None).or_else(|| exercised::unreachable_check(spec)));
 
     // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
     let mut kinds = results.coverage.iter();
     if kinds.any(|(name, kind)| name != "start" && kind.points_tried > 0) && !results.tried.is_empty() {
-        allow(&spec.config.allow_untested, &mut properties);
+        allow(&spec.config.allow_untested, properties);
     }
 
     properties.extend(other_workloads(spec));
+    if !plan.fails_power {
+        let reason = "the system file does not claim to tolerate them; to test them anyway, use --filesystem ext4";
+        properties.push(BuiltIn::PowerFailure.property(Assessment::untested(reason)));
+    }
+    properties.extend(tour_steps(results));
+    properties.extend(plan.is_cluster.then(|| bare_quorums(results)));
     properties.extend(by_file_operation(results));
-    for (kind, id, situation) in SITUATIONS {
+    for (kind, id, situation) in SITUATIONS
+        .into_iter()
+        .filter(|(kind, ..)| !plan.is_cluster || *kind != CrashKind::FailedSync)
+    {
         let count = results.tried.get(&kind).copied().unwrap_or(0);
         let tried = Assessment::counted(count, plural(count, "state"));
         properties.push(BuiltIn::CrashSituation.named(id, &format!("Crashes {situation}"), tried));
     }
+}
 
-    let status = errors
-        .first()
-        .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
-    properties.push(harness_status("harness", "Test machine", status));
-    properties
+/// Returns a row for each step of the tour.
+fn tour_steps(results: &SearchResults) -> impl Iterator<Item = Property> {
+    results.tour.iter().map(|(name, step)| {
+        let states = plural(step.states_tried, "state");
+        let reason = step
+            .miss
+            .as_ref()
+            .map_or("it had no turn; raise --time-limit", |miss| &miss.0);
+        let effective = Assessment::unrefuted(
+            step.effective,
+            |count| {
+                format!(
+                    "visible effect in {count} of {}; {states} tried",
+                    plural(step.ended, "tour")
+                )
+            },
+            format!("{reason} ({states} tried)"),
+        );
+        BuiltIn::TourStep.named(
+            &format!("tour-{}", name.replace(' ', "-")),
+            &format!("Tour: {name}"),
+            effective,
+        )
+    })
+}
+
+fn bare_quorums(results: &SearchResults) -> Property {
+    BuiltIn::BareQuorum.property(Assessment::unrefuted(
+        results.quorums.values().map(|served| served.succeeded).sum::<u64>(),
+        |count| format!("{} served before the other nodes had started", count.of("bare quorum")),
+        "the store served only once all nodes had started",
+    ))
+}
+
+/// Says how far a pass reaches, since a bug beyond these limits cannot show.
+pub(super) fn reach(results: &SearchResults, spec: &RunSpec) -> String {
+    let values = match results.value_bytes_max {
+        0 => "no large values".to_owned(),
+        bytes => format!("values of up to {}", plural(u64::from(bytes), "byte")),
+    };
+    let mut parts = vec![
+        format!(
+            "up to {} of {}",
+            counted(results.operations_max, "operation"),
+            spec.clients.workload.name()
+        ),
+        values,
+    ];
+
+    // A register is removed only by a client that can also create it.
+    let functions = spec.functions().filter(|_| spec.clients.workload.name() == "register");
+    match functions.map(|functions| [functions.contains("create"), functions.contains("remove")]) {
+        Some([false, true]) => parts.push("no `remove`, which needs `create`".to_owned()),
+        Some([true, false]) => parts.push("no `create`, which needs `remove`".to_owned()),
+        _ => {}
+    }
+
+    if spec.cluster.nodes > 1 {
+        let effective = results.tour.values().filter(|step| step.effective > 0).count();
+        parts.push(format!(
+            "{effective} of {} steps of the tour had an effect",
+            results.tour.len()
+        ));
+    }
+    parts.join(", ")
 }
 
 /// Names the workloads of the system that this test leaves out. Only some of them check that a transaction is atomic.
@@ -74,13 +164,17 @@ fn other_workloads(spec: &RunSpec) -> Option<Property> {
     (!others.is_empty()).then(|| BuiltIn::Workloads.property(Assessment::untested(reason)))
 }
 
-fn recovery(results: &SearchResults) -> Property {
+fn recovery(results: &SearchResults, spec: &RunSpec) -> Property {
     let tried = plural(results.tried.values().sum::<u64>(), "state");
-    let retried = match &results.retried {
+    let retried = match (results.retried.count, &results.retried.last) {
         (0, _) => String::new(),
         (count, problem) => format!("; {count} needed more time or a new client ({problem})"),
     };
-    BuiltIn::CrashRecovery.property(match (&results.findings[..], &results.undecided) {
+    let is_cluster = spec.cluster.nodes > 1;
+    let assessment = match (
+        &results.findings[..],
+        (results.undecided.count, &results.undecided.last),
+    ) {
         ([], (0, _)) if results.tried.is_empty() => Assessment::untested("no state was tried"),
         ([], (0, _)) => Assessment::unrefuted(
             results.witnesses,
@@ -88,30 +182,45 @@ fn recovery(results: &SearchResults) -> Property {
             "no crash came between an acknowledged write and a read; make sure that the workload has both",
         ),
         ([], (count, reason)) => Assessment::undecided(format!("{count} of {tried} were not decided: {reason}")),
+        _ if results.failed == 0 => {
+            Assessment::violated("the store failed during the tour; its logs are in findings/1")
+        }
         (findings, _) => Assessment::violated(format!(
-            "{} of {tried} failed, with {}; the files of the first are in findings/1/data",
+            "{} of {tried} failed, with {}; the files of the first are in findings/1{}",
             grouped(results.failed),
-            counted(findings.len(), "cause")
+            counted(findings.len(), "cause"),
+            if is_cluster { "" } else { "/data" }
         )),
-    })
+    };
+    match is_cluster {
+        true => BuiltIn::CrashRecovery.named(
+            BuiltIn::CrashRecovery.id(),
+            "The cluster recovers from every crash state",
+            assessment,
+        ),
+        false => BuiltIn::CrashRecovery.property(assessment),
+    }
 }
 
-fn recordings(results: &SearchResults) -> Property {
-    let cut = format!("cut short after {} file operations", grouped(OPERATIONS_MAX as u64));
+fn recordings(results: &SearchResults, plan: &CrashPlan) -> Property {
+    let cut = format!(
+        "cut short after {} file operations",
+        grouped(plan.file_operations_max() as u64)
+    );
     let sentence = |count| match results.truncated_recordings {
         0 => format!("{count} complete"),
         truncated => format!("{count} complete, and {truncated} {cut}"),
     };
     let is_cut = results.truncated_recordings > 0;
     let reason = match is_cut {
-        true => format!("every recording was {cut}; configure the store to write less"),
+        true => format!("every recording was {cut}; raise --time-limit, or configure the store to write less"),
         false => "nothing was recorded".to_owned(),
     };
     BuiltIn::Recordings.property(Assessment::unrefuted(results.whole_recordings, sentence, reason).required_if(is_cut))
 }
 
 /// Describes what more time would add to a test that is too short for a pass, with the share that it has done.
-pub(super) fn shortfall(results: &SearchResults) -> Option<(String, f64)> {
+pub(super) fn shortfall(results: &SearchResults, plan: &CrashPlan) -> Option<(String, f64)> {
     let states: u64 = results.tried.values().sum();
     if states == 0 {
         return Some(("before the first crash".to_owned(), 0.0));
@@ -128,6 +237,15 @@ pub(super) fn shortfall(results: &SearchResults) -> Option<(String, f64)> {
         return Some((when, tried as f64 / all as f64));
     }
 
+    let mut missed_steps = results
+        .tour
+        .iter()
+        .filter(|(_, step)| plan.is_cluster && step.ended == 0);
+    if let Some((name, _)) = missed_steps.next() {
+        let share = 1.0 - (missed_steps.count() + 1) as f64 / results.tour.len() as f64;
+        return Some((format!("before the tour had finished the step \"{name}\""), share));
+    }
+
     let share = (states as f64 / STATES_MIN as f64).min(1.0);
     let is_missed = |kind| results.waiting.contains(&kind) && !results.tried.contains_key(&kind);
     match SITUATIONS.into_iter().find(|(kind, ..)| is_missed(*kind)) {
@@ -137,8 +255,8 @@ pub(super) fn shortfall(results: &SearchResults) -> Option<(String, f64)> {
 }
 
 /// Returns the property that keeps a test which was too short from passing.
-fn crash_points(results: &SearchResults, time_limit: Duration) -> Property {
-    let assessment = match shortfall(results) {
+fn crash_points(results: &SearchResults, plan: &CrashPlan, time_limit: Duration) -> Property {
+    let assessment = match shortfall(results, plan) {
         _ if results.coverage.len() == 1 => Assessment::untested("the node did not write to {data}"),
         Some((when, share)) => {
             // Twice the time that the rest would take at this pace, rounded up to half minutes. The factor is capped,
@@ -212,9 +330,13 @@ fn possible(kind: &KindCoverage) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::crash::explain::CrashFinding;
+    use crate::commands::crash::finding::CrashFinding;
+    use crate::commands::crash::symptom::Symptom;
+    use crate::commands::crash::tour::StepCoverage;
     use crate::config::resolve::tests::resolved;
     use crate::verdict::outcome::{exit_code, outcome};
+
+    const CLUSTER: &[&str] = &["--nodes=3"];
 
     /// Returns the exit code and one property of a sufficient test, after a change to its results.
     fn changed(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
@@ -232,7 +354,9 @@ mod tests {
         }
         change(&mut results);
 
-        let all = properties(&results, &resolved(flags, |_| {}).expect("valid flags"), Vec::new());
+        let mut flags = flags.to_vec();
+        flags.extend((flags != CLUSTER).then_some("--nodes=1"));
+        let all = properties(&results, &resolved(&flags, |_| {}).expect("valid flags"), Vec::new());
         let code = exit_code(outcome(&all, false));
         (code, all.into_iter().find(|property| property.id == id).expect(id))
     }
@@ -248,7 +372,11 @@ mod tests {
     fn recovery_needs_a_crash_after_an_acknowledged_write() {
         let id = BuiltIn::CrashRecovery.id();
         let [held, untested] = with_gap(id, |results| results.witnesses = 0);
-        let (_, failed) = changed(id, &[], |results| results.findings.push(CrashFinding::example()));
+        let (_, failed) = changed(id, &[], |results| {
+            results
+                .findings
+                .push(CrashFinding::new(Symptom::new("", ""), "later", "", "", Vec::new()))
+        });
         BuiltIn::CrashRecovery.assert_both_sides([held, failed, untested]);
     }
 
@@ -280,5 +408,32 @@ mod tests {
         assert_eq!(code("write log", &["--allow-untested=faults"]), 3);
         assert_eq!(code("write log", &["--allow-untested=crash-points"]), 0);
         assert_eq!(code("start", &["--allow-untested=crash-points"]), 3);
+    }
+
+    #[test]
+    fn cluster_needs_a_turn_for_every_step_but_no_effect() {
+        let with = |ended, effective| {
+            let step = StepCoverage {
+                ended,
+                effective,
+                ..StepCoverage::default()
+            };
+            changed("tour-lag", CLUSTER, |results| {
+                results.tour = [("lag".to_owned(), step)].into()
+            })
+        };
+        assert_eq!([with(1, 1).0, with(1, 0).0, with(0, 0).0], [0, 0, 3]);
+        BuiltIn::TourStep.assert_both_sides([with(1, 1).1, with(1, 0).1]);
+    }
+
+    #[test]
+    fn store_that_needs_all_nodes_passes() {
+        let cases = [true, false].map(|has_served| {
+            changed("bare-quorum", CLUSTER, |results| {
+                results.quorums.entry([].into()).or_default().add(has_served)
+            })
+        });
+        assert_eq!([cases[0].0, cases[1].0], [0, 0]);
+        BuiltIn::BareQuorum.assert_both_sides(cases.map(|(_, property)| property));
     }
 }

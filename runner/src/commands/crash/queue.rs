@@ -1,39 +1,71 @@
 //! Decides which crash state comes next.
 //!
-//! States are sorted into classes by the file operations around the crash and by what they lose. The next state comes
-//! from the class that has been tried least, so a rare operation gets as much attention as a frequent one. Among equals,
-//! the simplest loss goes first. A program's first start has hundreds of rare classes, which could use up a short test.
-//! So a part of the turns, starting with the first, goes to the most frequent operations.
+//! States are sorted into classes by the step of the tour, the file operations around the crash, what they lose, and the
+//! quorum that restarts. A rare operation then gets as much attention as a frequent one. The queue takes turns between
+//! four orders of the classes, since each alone has a blind spot:
+//!
+//! - **Frequent operations.** A program's first start has hundreds of rare classes, which could use up a short test.
+//! - **The least tried**, with untried kinds of operation, untried pairs of them, and simple losses first.
+//! - **The neighbors of rare operations**, in a tour. A snapshot is installed once among thousands of appends, and the
+//!   dangerous window is often a few ordinary operations later.
+//! - **The same within the least tried step**, since a mistake in the protocol needs no unusual file.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use itertools::Itertools as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use rand_chacha::ChaCha8Rng;
-use tribunal_world_process::disk::model::{Fate, Level, LossPattern};
+use tribunal_history::NodeId;
+use tribunal_world_process::disk::model::{DiskModel, Fate, LossPattern};
 
+use super::SharedSearch;
+use super::plan::{CrashPlan, Roles};
 use super::recording::{CrashKind, Recording};
+use super::recover::RestartOrder;
+use super::tour::TourStep;
 use crate::support::threads::lock;
 
 /// Number of states of a class that wait in a queue. If there are more, they are sampled.
 const CLASS_SIZE_MAX: usize = 200;
 
-/// Number of positions between the same two kinds of operation whose states are listed.
+/// Number of positions with the same surroundings whose states are listed. A tour has many more surroundings.
 const POSITIONS_MAX: usize = 100;
+const TOUR_POSITIONS_MAX: usize = 8;
 
-/// One in so many states comes from the largest of the classes that have been tried least.
-const FREQUENT_EVERY: u64 = 4;
+/// Number of a node's operations before a crash that count as its neighbors.
+const NEIGHBORS: usize = 4;
+
+/// Number of counters from which on those that no queue uses are forgotten.
+const COUNTERS_MAX: usize = 200_000;
 
 /// The number of tries of each class, by all workers.
 #[derive(Default)]
 pub(super) struct TryCounts(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 
 impl TryCounts {
-    fn counter(&self, name: String) -> Arc<AtomicU64> {
-        Arc::clone(lock(&self.0).entry(name).or_default())
+    fn counter(&self, name: String) -> Counter {
+        Counter(Arc::clone(lock(&self.0).entry(name).or_default()))
+    }
+
+    /// Forgets the classes that have neither a try nor a waiting state.
+    pub fn prune(&self) {
+        let mut counters = lock(&self.0);
+        counters.retain(|_, tries| Arc::strong_count(tries) > 1 || tries.load(Ordering::Relaxed) > 0);
+        if counters.len() > COUNTERS_MAX {
+            counters.retain(|_, tries| Arc::strong_count(tries) > 1);
+        }
+    }
+}
+
+struct Counter(Arc<AtomicU64>);
+
+impl Counter {
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -41,26 +73,53 @@ impl TryCounts {
 pub(super) struct Candidate {
     pub recording: Arc<Recording>,
     pub position: usize,
+    pub node: NodeId,
     pub pattern: LossPattern,
     /// The name of its pattern.
     pub name: String,
+    pub order: RestartOrder,
 }
 
 struct StateClass {
-    /// The tries of the kind of operation before the crash, and those of the class.
-    tries: [Arc<AtomicU64>; 2],
+    tries: Counter,
+    /// The tries after the same kind of operation, between the same two kinds, and in the same step of the tour.
+    kind_tries: Counter,
+    pair_tries: Counter,
+    step_tries: Counter,
+    /// How often the rarest operation near the crash occurs in the recording.
+    rarity: u64,
     complexity: u8,
-    /// True if its states lose everything that was not synced.
-    loses_all: bool,
+    /// The loss of one of its states.
+    loses: LossPattern,
     /// Breaks ties.
     lot: u32,
     waiting: Vec<Candidate>,
+}
+
+impl StateClass {
+    /// Returns a key that is low for simple losses near rare operations that have seldom been tried.
+    fn cost(&self) -> (u64, u32) {
+        let tries = (self.tries.get() + 1).pow(2) * (self.pair_tries.get() + 1);
+        ((tries * self.rarity) << (2 * self.complexity), self.lot)
+    }
+}
+
+/// What happens around a crash.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Surroundings {
+    step: String,
+    /// The kinds of the node's operations before and after the crash.
+    pair: String,
+    /// In a tour, the rarest kind among its neighbors, and how often that occurs.
+    rarest: String,
+    rarity: u64,
 }
 
 /// The states that wait for one kind of crash.
 #[derive(Default)]
 pub(super) struct StateQueue {
     classes: BTreeMap<String, StateClass>,
+    has_tour: bool,
     taken: u64,
 }
 
@@ -70,20 +129,31 @@ impl StateQueue {
         &mut self,
         recording: &Arc<Recording>,
         context: &str,
-        level: Level,
-        counts: &TryCounts,
+        shared: &SharedSearch,
+        roles: &Roles,
         rng: &mut ChaCha8Rng,
     ) {
-        let positions = sample_positions(recording, rng);
-        recording.for_each_position(|position, model| {
-            let Some(point) = positions.get(&position) else { return };
-            for (pattern, name) in model.unsynced().patterns(level, rng.random()) {
-                let key = format!("{:?} {context} {point} {name}", recording.kind);
-                let class = self.classes.entry(key.clone()).or_insert_with(|| StateClass {
-                    tries: [format!("{:?} {}", recording.kind, recording.kind_before(position)), key]
-                        .map(|name| counts.counter(name)),
+        self.has_tour |= !recording.tour.visits.is_empty();
+        let positions = sample_positions(recording, &shared.plan, rng);
+        let counter = |name: &str| shared.tries.counter(format!("{:?} {name}", recording.kind));
+
+        recording.for_each_position(|position, node, model| {
+            let Some(around) = positions.get(&position) else { return };
+            let patterns = patterns(model, &shared.plan, roles.killable.contains(&node), rng);
+            let orders = roles.restart_orders(node).into_iter().enumerate();
+            for ((pattern, name), (quorum, order)) in patterns.into_iter().cartesian_product(orders) {
+                let key = format!(
+                    "{context} {} {} {} {name} {quorum}",
+                    around.step, around.pair, around.rarest
+                );
+                let class = self.classes.entry(key).or_insert_with_key(|key| StateClass {
+                    tries: counter(key),
+                    kind_tries: counter(&recording.kind_before(node, position)),
+                    pair_tries: counter(&around.pair),
+                    step_tries: counter(&around.step),
+                    rarity: around.rarity,
                     complexity: complexity(&pattern),
-                    loses_all: pattern == LossPattern::Everything,
+                    loses: pattern.clone(),
                     lot: rng.random(),
                     waiting: Vec::new(),
                 });
@@ -93,8 +163,10 @@ impl StateQueue {
                 class.waiting.push(Candidate {
                     recording: Arc::clone(recording),
                     position,
+                    node,
                     pattern,
                     name,
+                    order,
                 });
             }
         });
@@ -102,21 +174,43 @@ impl StateQueue {
 
     /// Removes the next state.
     pub fn take(&mut self, rng: &mut ChaCha8Rng) -> Option<Candidate> {
-        let tries = |class: &StateClass| class.tries.each_ref().map(|tries| tries.load(Ordering::Relaxed));
+        let has_untried_pair = self.has_tour && self.classes.values().any(|class| class.pair_tries.get() == 0);
         let classes = self.classes.iter_mut();
-        let (key, class) = match self.taken.is_multiple_of(FREQUENT_EVERY) {
-            true => classes.min_by_key(|(_, class)| {
+        let (key, class) = match (self.taken % 8, self.has_tour) {
+            (0, _) | (4, false) => classes.min_by_key(|(_, class)| {
                 let size = Reverse(class.waiting.len().ilog2());
-                (tries(class)[1], class.complexity, size, !class.loses_all, class.lot)
+                (
+                    class.tries.get(),
+                    class.complexity,
+                    size,
+                    class.loses != LossPattern::Everything,
+                    class.lot,
+                )
             }),
-            false => classes.min_by_key(|(_, class)| {
-                let [of_kind, own] = tries(class);
-                (of_kind > 0, own, class.complexity, class.waiting.len() > 2, class.lot)
+            (2 | 3 | 6, true) if has_untried_pair => classes.min_by_key(|(_, class)| {
+                (
+                    class.kind_tries.get() > 0,
+                    class.pair_tries.get(),
+                    class.loses != LossPattern::Nothing,
+                    class.cost(),
+                )
+            }),
+            (4 | 6, true) => classes.min_by_key(|(_, class)| (class.step_tries.get(), class.cost())),
+            (_, true) => classes.min_by_key(|(_, class)| class.cost()),
+            _ => classes.min_by_key(|(_, class)| {
+                (
+                    class.kind_tries.get() > 0,
+                    class.tries.get(),
+                    class.complexity,
+                    class.waiting.len() > 2,
+                    class.lot,
+                )
             }),
         }?;
+
         self.taken += 1;
-        for tries in &class.tries {
-            tries.fetch_add(1, Ordering::Relaxed);
+        for counter in [&class.tries, &class.kind_tries, &class.pair_tries, &class.step_tries] {
+            counter.0.fetch_add(1, Ordering::Relaxed);
         }
         let candidate = class.waiting.swap_remove(rng.random_range(0..class.waiting.len()));
         if let Some(key) = class.waiting.is_empty().then(|| key.clone()) {
@@ -129,20 +223,34 @@ impl StateQueue {
     pub fn has_simple_untried(&self) -> bool {
         self.classes
             .values()
-            .any(|class| class.complexity == 0 && class.tries[1].load(Ordering::Relaxed) == 0)
+            .any(|class| class.complexity == 0 && class.tries.get() == 0)
     }
 
     /// Returns true if the power has never failed after one of its kinds of operation.
     pub fn has_untried_kind(&self) -> bool {
-        self.classes
-            .values()
-            .any(|class| class.tries[0].load(Ordering::Relaxed) == 0)
+        self.classes.values().any(|class| class.kind_tries.get() == 0)
     }
 
     /// Returns the number of classes with a waiting state.
     pub fn classes(&self) -> usize {
         self.classes.len()
     }
+}
+
+fn patterns(
+    model: &DiskModel,
+    plan: &CrashPlan,
+    is_killable: bool,
+    rng: &mut ChaCha8Rng,
+) -> Vec<(LossPattern, String)> {
+    let mut patterns = model.unsynced().patterns(plan.level, rng.random());
+    if !plan.fails_power || !is_killable {
+        patterns.retain(|(pattern, _)| *pattern == LossPattern::Nothing);
+    } else if plan.is_cluster && patterns.iter().all(|(pattern, _)| *pattern != LossPattern::Everything) {
+        // This pattern applies to the other nodes too, which may have more to lose.
+        patterns.push((LossPattern::Everything, "everything".to_owned()));
+    }
+    patterns
 }
 
 fn complexity(pattern: &LossPattern) -> u8 {
@@ -153,35 +261,87 @@ fn complexity(pattern: &LossPattern) -> u8 {
     }
 }
 
-/// Chooses the positions whose states are tried, and returns each with the name of its surroundings.
-fn sample_positions(recording: &Recording, rng: &mut ChaCha8Rng) -> BTreeMap<usize, String> {
-    let operations = &recording.operations;
-    let failure = operations.iter().position(|operation| operation.is_failed_sync());
+/// Returns the only positions at which a recording may be cut, if not all are fair. Elsewhere, a state would lack stores to
+/// mapped memory, which only a power failure loses.
+pub(super) fn fair_positions(recording: &Recording, plan: &CrashPlan) -> Option<BTreeSet<usize>> {
+    let flushes = recording.flushed_at.as_ref().filter(|_| !plan.fails_power)?;
+    Some(flushes.iter().map(|time_ns| recording.position_at(*time_ns)).collect())
+}
+
+/// Chooses the positions whose states are tried.
+fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rng) -> BTreeMap<usize, Surroundings> {
     if recording.kind == CrashKind::FailedSync {
-        // What the failure has dropped shows best after the program has gone on.
-        let positions = failure.into_iter().flat_map(|failure| {
-            let between = rng.random_range(failure + 1..=operations.len());
-            [(between, "later".to_owned()), (operations.len(), "end".to_owned())]
-        });
-        return positions.collect();
+        return positions_after_failed_sync(recording, rng);
     }
-    let kinds: Vec<String> = (0..=operations.len())
-        .map(|position| recording.kind_before(position))
-        .collect();
-    let mut points: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (position, kind) in kinds.iter().enumerate() {
-        let next = kinds.get(position + 1).map_or("end", String::as_str);
-        points.entry(format!("{kind}, {next}")).or_default().push(position);
+
+    let kinds = recording
+        .operations
+        .iter()
+        .map(|(_, operation)| operation.kind())
+        .collect_vec();
+    let frequencies = kinds.iter().counts();
+    let fair = fair_positions(recording, plan);
+    let is_tour = !recording.tour.visits.is_empty();
+
+    let mut alike: BTreeMap<Surroundings, Vec<usize>> = BTreeMap::new();
+    for position in (0..=kinds.len()).filter(|position| fair.as_ref().is_none_or(|fair| fair.contains(position))) {
+        let node = recording
+            .operations
+            .get(position.saturating_sub(1))
+            .map_or(NodeId(1), |(node, _)| *node);
+        let (before, after) = recording.split_at(node, position);
+        let step = recording.step_at(position).map(TourStep::name).unwrap_or_default();
+        let last = before.last().map_or("start", |index| &kinds[*index]);
+        let next = after.first().map_or("end", |index| &kinds[*index]);
+
+        let neighbors = before
+            .iter()
+            .rev()
+            .take(NEIGHBORS)
+            .chain(after.first())
+            .map(|index| &kinds[*index]);
+        let rarest = neighbors.min_by_key(|kind| frequencies[kind]).filter(|_| is_tour);
+        let around = Surroundings {
+            pair: format!("{last}, {next}"),
+            step,
+            rarest: rarest.cloned().unwrap_or_default(),
+            rarity: rarest.map_or(1, |kind| frequencies[kind] as u64),
+        };
+        alike.entry(around).or_default().push(position);
     }
+
     let mut sampled = BTreeMap::new();
-    for (point, mut positions) in points {
+    for (around, mut positions) in alike {
         positions.shuffle(rng);
-        sampled.extend(
-            positions
-                .into_iter()
-                .take(POSITIONS_MAX)
-                .map(|position| (position, point.clone())),
-        );
+        positions.truncate(if is_tour { TOUR_POSITIONS_MAX } else { POSITIONS_MAX });
+        sampled.extend(positions.into_iter().map(|position| (position, around.clone())));
     }
     sampled
+}
+
+/// A program that ignores the failure is most exposed at its next acknowledgment, since a later append may rewrite the
+/// page. One that builds on the dropped page fails later.
+fn positions_after_failed_sync(recording: &Recording, rng: &mut ChaCha8Rng) -> BTreeMap<usize, Surroundings> {
+    let operations = &recording.operations;
+    let Some((index, (_, failure))) = operations
+        .iter()
+        .find_position(|(_, operation)| operation.is_failed_sync())
+    else {
+        return BTreeMap::new();
+    };
+    let mut writes = recording.steps.iter().filter(|step| step.is_acknowledged_write());
+    let acknowledged = writes.find(|step| step.binding_ns > failure.time_ns());
+
+    let positions = [
+        (rng.random_range(index + 1..=operations.len()), "later"),
+        (operations.len(), "end"),
+    ];
+    let positions = positions
+        .into_iter()
+        .chain(acknowledged.map(|step| (recording.position_at(step.binding_ns), "acknowledged")));
+    let named = |name: &str| Surroundings {
+        pair: name.to_owned(),
+        ..Surroundings::default()
+    };
+    positions.map(|(position, name)| (position, named(name))).collect()
 }

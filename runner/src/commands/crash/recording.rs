@@ -1,22 +1,28 @@
-//! A recorded run of the node, its crash states, and the history that leads to each.
+//! A recorded run of the nodes, and its crash states.
+//!
+//! The file operations of all nodes are in one order. A *position* is a number of operations, and stands for the last
+//! instant before the next one. A crash state cuts every disk and every client at the same position. It never combines an
+//! old disk with later peers: that node would forget votes and acknowledgments, which no correct store survives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use tribunal_history::{Cause, CauseCode, Event, Invocation, NodeId, Phase, PhaseEvent, ProcessId, Seq};
-use tribunal_workload::Completion;
-use tribunal_world_process::disk::FileOperation;
-use tribunal_world_process::disk::model::{DiskModel, Level, Loss, UnknownPath};
+use itertools::Itertools as _;
+use tribunal_history::NodeId;
+use tribunal_world_process::disk::model::{DiskModel, Level, Loss, LossPattern, UnknownPath};
+use tribunal_world_process::disk::{FileKinds, FileOperation};
 
-use super::execute::{ClientStep, Execution};
+use super::execute::Execution;
+use super::history::ClientStep;
+use super::nodes::ClusterFiles;
+use super::recover::{Recovery, RestartOrder};
+use super::tour::{TourLog, TourStep};
 
-/// Number of models that a recording keeps, so that the one at any position takes few operations to rebuild.
+/// Number of models that a recording keeps of each disk, so that the one at any position takes few operations to rebuild.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// Number of file operations, from the first response on, after which the rest of a recording is ignored.
-pub(super) const OPERATIONS_MAX: usize = 20_000;
-
-/// Number of file operations before the first response that do not count toward that limit.
+/// Number of file operations before the first response that do not count toward the limit of a recording.
 const START_OPERATIONS_MAX: usize = 200_000;
 
 /// The situation in which the power fails.
@@ -32,70 +38,118 @@ pub(super) enum CrashKind {
     FailedSync,
 }
 
-/// A run of the node.
-pub(super) struct Recording {
+/// The beginning of a run.
+pub(super) struct RunStart {
     pub kind: CrashKind,
     /// The state that the run began with, unless it is a workload.
     pub origin: Option<CrashState>,
-    pub operations: Vec<FileOperation>,
+    pub disks: BTreeMap<NodeId, DiskModel>,
+}
+
+/// A run of the nodes.
+pub(super) struct Recording {
+    pub kind: CrashKind,
+    pub origin: Option<CrashState>,
+    pub operations: Vec<(NodeId, FileOperation)>,
     pub steps: Vec<Arc<ClientStep>>,
-    pub keys: BTreeSet<String>,
+    pub tour: TourLog,
     pub is_truncated: bool,
-    setup_end: u64,
-    /// The model before every `stride`-th operation.
+    /// The times at which the disks had seen every store to mapped memory; `None` if the nodes make no such stores.
+    pub flushed_at: Option<Vec<u64>>,
+    keys: BTreeSet<String>,
+    setup_end_ns: u64,
+    end_ns: u64,
+    disks: BTreeMap<NodeId, DiskTrack>,
+}
+
+/// The part of a recording that belongs to one node.
+struct DiskTrack {
+    /// The indexes of its operations.
+    indexes: Vec<usize>,
+    /// The model before every `stride`-th of them.
     checkpoints: Vec<DiskModel>,
     stride: usize,
 }
 
-/// A power failure in a recording.
+/// A crash of all nodes in a recording, and the order in which they restart.
 #[derive(Clone)]
 pub(super) struct CrashState {
     pub recording: Arc<Recording>,
-    /// The number of file operations before it.
     pub position: usize,
+    /// The node whose operation the crash is aimed at, and what it loses.
+    pub node: NodeId,
     pub loss: Loss,
+    /// The other nodes that lose all their unsynced changes at this level. The rest lose nothing.
+    pub others: BTreeMap<NodeId, Level>,
+    pub order: RestartOrder,
 }
 
 impl Recording {
-    /// Creates the recording of a run that began with the disk `model`.
+    /// Creates a recording, which ends `operations_max` file operations after the first response.
     pub fn new(
-        kind: CrashKind,
-        origin: Option<CrashState>,
-        mut model: DiskModel,
+        start: RunStart,
         mut execution: Execution,
+        kinds: &FileKinds,
+        operations_max: usize,
     ) -> Result<Self, UnknownPath> {
-        let first_response = execution.steps.first().map_or(0, |step| step.span.1);
-        let of_start = execution
-            .operations
-            .partition_point(|operation| operation.end() <= first_response);
-        let limit = of_start.min(START_OPERATIONS_MAX) + OPERATIONS_MAX;
-        let is_truncated = execution.operations.len() > limit;
-        execution.operations.truncate(limit);
+        let of_nodes = execution.disks.operations.into_iter();
+        let of_nodes =
+            of_nodes.map(|(node, operations)| operations.into_iter().map(move |operation| (node, operation)));
+        let mut operations = of_nodes
+            .kmerge_by(|one, other| one.1.time_ns() < other.1.time_ns())
+            .collect_vec();
 
-        let operations = execution.operations;
-        let stride = operations.len().div_ceil(CHECKPOINTS_MAX).max(8);
-        let mut checkpoints = vec![model.clone()];
-        for chunk in operations.chunks(stride) {
-            chunk.iter().try_for_each(|operation| model.apply(operation))?;
-            checkpoints.push(model.clone());
-        }
+        let count_until = |time_ns| operations.partition_point(|(_, operation)| operation.time_ns() <= time_ns);
+        let first_response_ns = execution.steps.first().map_or(0, |step| step.binding_ns);
+        let limit = count_until(first_response_ns).min(START_OPERATIONS_MAX) + operations_max;
+        let cut_ns = operations
+            .get(limit)
+            .map(|(_, first_dropped)| first_dropped.time_ns() - 1);
+        let cut_ns = cut_ns.into_iter().chain(execution.disks.overflowed_at).min();
+        let end_ns = cut_ns.unwrap_or(u64::MAX).min(execution.end_ns);
+        operations.truncate(count_until(end_ns));
+        operations.iter_mut().for_each(|(_, operation)| kinds.label(operation));
+
         // The disk sees a store to mapped memory only after the response that it preceded.
-        for step in execution.steps.iter_mut().filter(|step| step.completion.is_some()) {
-            let later = &operations[operations.partition_point(|operation| operation.end() <= step.span.1)..];
-            let mapped = later.iter().take_while(|operation| operation.is_mapped_write());
-            step.span.1 = mapped.last().map_or(step.span.1, FileOperation::end);
+        for step in &mut execution.steps {
+            let later =
+                &operations[operations.partition_point(|(_, operation)| operation.time_ns() <= step.binding_ns)..];
+            let mapped = later.iter().take_while(|(_, operation)| operation.is_mapped_write());
+            step.binding_ns = mapped
+                .last()
+                .map_or(step.binding_ns, |(_, operation)| operation.time_ns());
         }
+
+        let tracks = start
+            .disks
+            .into_iter()
+            .map(|(node, model)| Ok((node, DiskTrack::new(node, model, &operations)?)));
+        let has_mappings = operations.iter().any(|(_, operation)| operation.is_mapped_write())
+            || start
+                .origin
+                .as_ref()
+                .is_some_and(|origin| origin.recording.flushed_at.is_some());
         Ok(Self {
-            kind,
-            origin,
+            kind: start.kind,
+            origin: start.origin,
+            disks: tracks.try_collect()?,
             operations,
             steps: execution.steps.into_iter().map(Arc::new).collect(),
+            tour: execution.tour,
+            is_truncated: cut_ns.is_some(),
+            flushed_at: has_mappings.then_some(execution.disks.flushed_at),
             keys: execution.keys,
-            is_truncated,
-            setup_end: execution.setup_end,
-            checkpoints,
-            stride,
+            setup_end_ns: execution.setup_end_ns,
+            end_ns,
         })
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.disks.keys().copied()
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.disks.len() > 1
     }
 
     /// Returns the number of runs up to this one.
@@ -103,58 +157,142 @@ impl Recording {
         1 + self.origin.as_ref().map_or(0, |origin| origin.recording.depth())
     }
 
-    /// Returns the model after `position` operations.
-    pub fn model(&self, position: usize) -> DiskModel {
-        let mut model = self.checkpoints[position / self.stride].clone();
-        for operation in &self.operations[position / self.stride * self.stride..position] {
-            model.apply(operation).expect("it was applied before");
+    /// Returns the indexes of a node's operations before a position, and of those after it.
+    pub fn split_at(&self, node: NodeId, position: usize) -> (&[usize], &[usize]) {
+        let indexes = &self.disks[&node].indexes;
+        indexes.split_at(indexes.partition_point(|index| *index < position))
+    }
+
+    pub fn operation(&self, index: usize) -> &FileOperation {
+        &self.operations[index].1
+    }
+
+    /// Returns a node's last operation before a position.
+    pub fn last_operation(&self, node: NodeId, position: usize) -> Option<&FileOperation> {
+        Some(self.operation(*self.split_at(node, position).0.last()?))
+    }
+
+    pub fn kind_before(&self, node: NodeId, position: usize) -> String {
+        self.last_operation(node, position)
+            .map_or("start".to_owned(), FileOperation::kind)
+    }
+
+    /// Returns a node's disk at a position.
+    pub fn model(&self, node: NodeId, position: usize) -> DiskModel {
+        let track = &self.disks[&node];
+        let (before, _) = self.split_at(node, position);
+        let checkpoint = before.len() / track.stride;
+        let mut model = track.checkpoints[checkpoint].clone();
+        for index in &before[checkpoint * track.stride..] {
+            model.apply(self.operation(*index)).expect("it was applied before");
+        }
+
+        // Its kernel writes old changes back while the other nodes work.
+        if let Some(last) = before.last() {
+            let idle_ns = self.operation(position - 1).time_ns() - self.operation(*last).time_ns();
+            model.wait(Duration::from_nanos(idle_ns));
         }
         model
     }
 
-    /// Calls `visit` with each position at which the power may fail, and with the model there.
-    pub fn for_each_position(&self, mut visit: impl FnMut(usize, &DiskModel)) {
-        let mut model = self.model(0);
-        for position in 0..=self.operations.len() {
-            if self.clock(position) >= self.setup_end {
-                visit(position, &model);
+    /// Calls `visit` for the start and after each operation, with the position, and that node and its disk. It leaves out
+    /// the workload's setup.
+    pub fn for_each_position(&self, mut visit: impl FnMut(usize, NodeId, &DiskModel)) {
+        for (&node, track) in &self.disks {
+            let mut model = track.checkpoints[0].clone();
+            if self.is_after_setup(0) {
+                visit(0, node, &model);
             }
-            if let Some(operation) = self.operations.get(position) {
-                model.apply(operation).expect("it was applied before");
+            for &index in &track.indexes {
+                model.apply(self.operation(index)).expect("it was applied before");
+                if self.is_after_setup(index + 1) {
+                    visit(index + 1, node, &model);
+                }
             }
         }
     }
 
-    /// Returns the size of the recording after `position` operations.
-    pub fn clock(&self, position: usize) -> u64 {
-        position.checked_sub(1).map_or(0, |last| self.operations[last].end())
+    fn is_after_setup(&self, position: usize) -> bool {
+        self.time_ns(position) >= self.setup_end_ns
     }
 
-    /// Returns the kind of the operation before a position.
-    pub fn kind_before(&self, position: usize) -> String {
-        position
-            .checked_sub(1)
-            .map_or("start".to_owned(), |last| self.operations[last].kind())
+    pub fn time_ns(&self, position: usize) -> u64 {
+        self.operations
+            .get(position)
+            .map_or(self.end_ns, |(_, next)| next.time_ns() - 1)
+    }
+
+    pub fn position_at(&self, time_ns: u64) -> usize {
+        self.operations
+            .partition_point(|(_, operation)| operation.time_ns() <= time_ns)
+    }
+
+    /// Returns the step of the tour in which the operation before a position happened.
+    pub fn step_at(&self, position: usize) -> Option<&TourStep> {
+        let time_ns = self.operation(position.checked_sub(1)?).time_ns();
+        Some(&self.tour.visit_at(time_ns)?.step)
     }
 
     /// Returns an estimate of the memory that it takes, in bytes.
     pub fn bytes(&self) -> u64 {
-        (1 << 20) + 4 * self.clock(self.operations.len())
+        let written = self.operations.iter().filter_map(|(_, operation)| operation.written());
+        let bytes = written.map(|range| range.end - range.start).sum::<u64>() + 100 * self.operations.len() as u64;
+        ((self.disks.len() as u64) << 20) + 4 * bytes
+    }
+}
+
+impl DiskTrack {
+    fn new(node: NodeId, mut model: DiskModel, operations: &[(NodeId, FileOperation)]) -> Result<Self, UnknownPath> {
+        let indexes = operations.iter().positions(|(owner, _)| *owner == node).collect_vec();
+        let stride = indexes.len().div_ceil(CHECKPOINTS_MAX).max(8);
+        let mut checkpoints = vec![model.clone()];
+        for chunk in indexes.chunks(stride) {
+            chunk.iter().try_for_each(|index| model.apply(&operations[*index].1))?;
+            checkpoints.push(model.clone());
+        }
+        Ok(Self {
+            indexes,
+            checkpoints,
+            stride,
+        })
     }
 }
 
 impl CrashState {
-    /// Returns true if level `ext4` allows its files, and those of the crash before it.
-    pub fn is_ext4(&self) -> bool {
-        let model = self.model();
-        let on_ext4 = model.unsynced().restrict(Level::Ext4, &self.loss);
-        (on_ext4 == self.loss || model.state(&on_ext4).digest() == model.state(&self.loss).digest())
-            && self.recording.origin.as_ref().is_none_or(Self::is_ext4)
+    /// Returns the disk of the node that the crash is aimed at, right before it.
+    pub fn model(&self) -> DiskModel {
+        self.recording.model(self.node, self.position)
     }
 
-    /// Returns the disk right before the power failure.
-    pub fn model(&self) -> DiskModel {
-        self.recording.model(self.position)
+    /// Returns each node with its disk and its loss, starting with the one that the crash is aimed at.
+    pub fn disks(&self) -> Vec<(NodeId, DiskModel, Loss)> {
+        let nodes = self.recording.nodes().sorted_by_key(|node| *node != self.node);
+        let disks = nodes.map(|node| {
+            let model = self.recording.model(node, self.position);
+            let loss = match self.others.get(&node) {
+                Some(level) => model.unsynced().loss(*level, &LossPattern::Everything),
+                None if node == self.node => self.loss.clone(),
+                None => Loss::new(),
+            };
+            (node, model, loss)
+        });
+        disks.collect()
+    }
+
+    pub fn files(&self) -> ClusterFiles {
+        self.disks()
+            .into_iter()
+            .map(|(node, model, loss)| (node, model.state(&loss)))
+            .collect()
+    }
+
+    /// Returns true if level `ext4` allows its files, and those of the crash before it.
+    pub fn is_ext4(&self) -> bool {
+        let is_allowed = |(_, model, loss): (NodeId, DiskModel, Loss)| {
+            let on_ext4 = model.unsynced().restrict(Level::Ext4, &loss);
+            on_ext4 == loss || model.state(&on_ext4).digest() == model.state(&loss).digest()
+        };
+        self.disks().into_iter().all(is_allowed) && self.recording.origin.as_ref().is_none_or(Self::is_ext4)
     }
 
     /// Returns the state at the same position with another loss.
@@ -162,31 +300,54 @@ impl CrashState {
         Self { loss, ..self.clone() }
     }
 
+    /// Returns the closest state that level `ext4` allows.
+    pub fn on_ext4(&self) -> Self {
+        Self {
+            others: self.others.keys().map(|node| (*node, Level::Ext4)).collect(),
+            ..self.with(self.model().unsynced().restrict(Level::Ext4, &self.loss))
+        }
+    }
+
     /// Returns the state with the same loss at an earlier position, if there is one.
     pub fn backdated(&self, position: usize, level: Level) -> Option<Self> {
-        let (recording, earlier) = (Arc::clone(&self.recording), self.recording.model(position));
+        let earlier = self.recording.model(self.node, position);
         let loss = self.model().unsynced().backdate(&self.loss, earlier.unsynced())?;
-        let is_possible =
-            recording.clock(position) >= recording.setup_end && earlier.unsynced().restrict(level, &loss) == loss;
-        is_possible.then_some(Self {
-            recording,
+        let is_possible = self.recording.is_after_setup(position) && earlier.unsynced().restrict(level, &loss) == loss;
+        is_possible.then(|| Self {
             position,
-            loss,
+            ..self.with(loss)
         })
     }
 
-    /// Returns the client's operations up to the power failure, which is the last moment before the next file operation.
+    /// Returns the step of the tour in which its first crash happened.
+    pub fn tour_step(&self) -> Option<&TourStep> {
+        match &self.recording.origin {
+            Some(origin) => origin.tour_step(),
+            None => self.recording.step_at(self.position),
+        }
+    }
+
+    /// Returns the operations of the clients up to the crash. Those that were open are indeterminate.
     ///
     /// What a program reads after a plain kill may not be durable yet. Unless `trusts_reads`, those reads count as
     /// indeterminate, so that only the loss of an acknowledged write is a violation.
     pub fn steps(&self, trusts_reads: bool) -> Vec<Arc<ClientStep>> {
-        let (recording, now) = (&self.recording, self.recording.clock(self.position));
+        let recording = &self.recording;
+        // After a flush, a store can acknowledge writes to mapped memory without any file operation.
+        let flush = recording
+            .flushed_at
+            .iter()
+            .flatten()
+            .rfind(|time_ns| recording.position_at(**time_ns) == self.position);
+        let now_ns = flush.copied().unwrap_or(u64::MAX).min(recording.time_ns(self.position));
+
         let mut steps = (recording.origin.as_ref()).map_or_else(Vec::new, |origin| origin.steps(trusts_reads));
-        for step in recording.steps.iter().take_while(|step| step.span.0 <= now) {
+        for step in recording.steps.iter().take_while(|step| step.invoked_ns <= now_ns) {
             let is_doubted = !trusts_reads && step.is_read_back && recording.kind == CrashKind::AfterKill;
-            steps.push(match step.span.1 > now || is_doubted {
+            steps.push(match step.binding_ns > now_ns || is_doubted {
                 true => Arc::new(ClientStep {
                     completion: None,
+                    completed_ns: step.completed_ns.min(now_ns),
                     ..ClientStep::clone(step)
                 }),
                 false => Arc::clone(step),
@@ -194,45 +355,14 @@ impl CrashState {
         }
         steps
     }
-}
 
-/// Returns the history of the operations before a crash, and of those of the recovery.
-pub(super) fn history(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Vec<Event> {
-    let (mut events, mut process) = (Vec::new(), ProcessId(0));
-    let seq = |events: &[Event]| Seq(events.len() as u64);
-    for (index, step) in before.iter().map(|step| &**step).chain(after).enumerate() {
-        let time_ns = step.times_ns.0;
-        if index == before.len() {
-            let (seq, phase) = (seq(&events), Phase::FinalReads);
-            events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
+    pub fn recovery(&self, level: Level) -> Recovery {
+        Recovery {
+            files: self.files(),
+            order: self.order.clone(),
+            before: self.steps(level == Level::Posix),
+            keys: self.recording.keys.clone(),
+            depth: self.recording.depth(),
         }
-        events.push(Event::Invoke(Invocation {
-            seq: seq(&events),
-            time_ns,
-            process,
-            node: NodeId(1),
-            function: step.function.clone(),
-            input: step.input.clone(),
-        }));
-        let mut end = tribunal_history::Completion::new(seq(&events), step.times_ns.1, process);
-        let crashed = Completion::Info(Cause {
-            code: CauseCode::ConnectionLost,
-            text: "the node crashed".to_owned(),
-        });
-        events.push(match step.completion.clone().unwrap_or(crashed) {
-            Completion::Ok(reply) => {
-                (end.output, end.revision) = (reply.output, reply.revision);
-                Event::Ok(end)
-            }
-            Completion::Fail(cause) => {
-                end.cause = Some(cause);
-                Event::Fail(end)
-            }
-            Completion::Info(cause) => {
-                (end.cause, process) = (Some(cause), ProcessId(process.0 + 1));
-                Event::Info(end)
-            }
-        });
     }
-    events
 }

@@ -8,10 +8,10 @@ use tribunal_history::operation::pair;
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::{Event, Report, jsonl};
 use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
-use tribunal_world_process::disk::model::Level;
 
-use super::explain::CrashFinding;
-use super::properties::{properties, total};
+use super::finding::CrashFinding;
+use super::properties::{properties, reach, total};
+use super::saved::node_directory;
 use super::{SearchResults, SharedSearch};
 use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
@@ -34,10 +34,13 @@ pub(super) fn write(
     for (number, finding) in (1..).zip(&mut results.findings) {
         let directory = dir.path().join(format!("findings/{number}"));
         save(finding, &directory).map_err(RunError::write(directory))?;
-        finding.finding.context = format!(
-            "{} failed with this cause. findings/{number}/data has the files as the crash left them.",
-            plural(finding.states, "state")
-        );
+        if finding.saved.is_some() {
+            finding.finding.context = format!(
+                "{} failed with this cause. findings/{number}{} has the files as the crash left them.",
+                plural(finding.states, "state"),
+                if shared.plan.is_cluster { "" } else { "/data" }
+            );
+        }
     }
     let events = results
         .findings
@@ -47,23 +50,18 @@ pub(super) fn write(
     let saved = save_history(events, &path).and_then(|()| jsonl::compress(&path));
     (saved.and_then(|_| std::fs::remove_file(&path))).map_err(RunError::write(&path))?;
 
-    let level = if shared.level == Level::Ext4 { "ext4" } else { "posix" };
-    let tears = if spec.config.torn_sectors {
-        ", with torn sectors"
-    } else {
-        ""
-    };
+    let crashes = shared.plan.describe(spec);
     let run = RunSummary {
         name: dir.name().to_owned(),
         seed: Some(spec.seed),
         workload: spec.clients.workload.name().to_owned(),
         system: spec.system.title.clone(),
-        nodes: 1,
-        clients: 1,
+        nodes: spec.cluster.nodes.into(),
+        clients: spec.clients.count as usize,
         defect: spec.record.flags.get("defect").cloned(),
         started: Some(spec.record.started.clone()),
         duration_ns: nanos(shared.began.elapsed()),
-        disk: Some(format!("simulated power failures at level {level}{tears}")),
+        disk: Some(format!("simulated crash states {crashes}")),
     };
     let mut draft = ReportDraft::new(run, events, events.last().map_or(0, Event::time_ns));
     draft.properties = properties(&results, spec, shared.harness.errors());
@@ -77,13 +75,20 @@ pub(super) fn write(
         .filter(|_| draft.outcome() == RunOutcome::Violation)
     {
         Some(finding) => finding.headline.clone(),
+        None if spec.config.crash_state.is_some() => draft.headline(|| {
+            format!(
+                "recovered from the saved crash state {}; no other state was tried",
+                plural(results.witnesses, "time")
+            )
+        }),
         None => draft.headline(|| {
             let all = total(results.coverage.values());
             format!(
-                "recovered from {} at level {level}{tears} · tried {} of {} crash points{}",
+                "recovered from {} {crashes} · tried {} of {} crash points · {}{}",
                 plural(results.tried.values().sum::<u64>(), "crash state"),
                 grouped(all.points_tried),
                 grouped(all.points),
+                reach(&results, spec),
                 describe_untested(&draft.properties, ""),
             )
         }),
@@ -94,12 +99,20 @@ pub(super) fn write(
 }
 
 fn save(finding: &CrashFinding, directory: &Path) -> io::Result<()> {
-    finding.files.save(&directory.join("data"))?;
-    replace(&directory.join("log"), finding.log.as_bytes())?;
-    replace(
-        &directory.join(FILE_OPERATIONS_FILE),
-        &serde_json::to_vec_pretty(&finding.rows)?,
-    )?;
+    for (node, log) in &finding.logs {
+        let directory = node_directory(directory, *node, finding.logs.len());
+        std::fs::create_dir_all(&directory)?;
+        replace(&directory.join("log"), log.as_bytes())?;
+    }
+    if let Some(saved) = &finding.saved {
+        saved.save(directory)?;
+    }
+    if !finding.rows.is_empty() {
+        replace(
+            &directory.join(FILE_OPERATIONS_FILE),
+            &serde_json::to_vec_pretty(&finding.rows)?,
+        )?;
+    }
     save_history(&finding.history, &directory.join("history.jsonl"))
 }
 

@@ -18,6 +18,7 @@ use crate::config::capabilities::Defaults;
 use crate::config::resolve::Selection;
 use crate::config::search_table::Assumption;
 use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
+use crate::config::variation::with_options;
 use crate::config::{Registry, RunConfig};
 
 /// Length of a test in which each of the default faults has a turn.
@@ -259,8 +260,7 @@ impl SearchSpace {
     pub fn resolve(&self, case: usize, settings: TestSettings) -> anyhow::Result<DrawnTest> {
         let mut config = settings.config.clone();
         if !settings.options.is_empty() {
-            let separator = if config.system().contains(':') { ',' } else { ':' };
-            config.system = Some(format!("{}{separator}{}", config.system(), settings.options.join(",")));
+            config.system = Some(with_options(config.system(), &settings.options));
         }
         let test = Test::new(&config, &Registry::default(), &Selection::generated())?;
         let spec = &test.spec;

@@ -15,7 +15,6 @@ use super::feedback::TestOrder;
 use super::journal::{Entry, Journal, TestEntry};
 use super::observed::Observed;
 use super::reduce::Reduction;
-use super::room::JobLimit;
 use super::{Search, fingerprint, journal};
 use crate::backend::Test;
 use crate::batch::folder::RUNS_DIR;
@@ -23,6 +22,7 @@ use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
 use crate::batch::results::Results;
 use crate::batch::{Batch, Ended, StopRule, TestSource};
 use crate::execution::triggers::PointHistory;
+use crate::support::job_limit::JobLimit;
 use crate::verdict::BuiltIn;
 
 /// Time that a test is assumed to take besides its time limit, until one was measured.

@@ -16,7 +16,6 @@ pub(crate) mod journal;
 mod observed;
 mod reduce;
 mod required;
-mod room;
 mod space;
 pub(crate) mod summary;
 

@@ -16,6 +16,7 @@ use crate::batch::plan::plain;
 use crate::config::capabilities::Leadership;
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk};
 use crate::config::search_table::{Assumption, SearchTable};
+use crate::config::variation::{etcd_flags, varied_options};
 use crate::config::{Registry, RunConfig};
 
 /// Largest number of strategies, which keeps a search within the limits of a campaign.
@@ -161,11 +162,7 @@ impl SearchSpace {
         }
 
         let mut table = extensions.search.clone();
-        // The user's own choice of an option is not varied.
-        let given = base.system().split_once(':').map_or("", |(_, options)| options);
-        table
-            .options
-            .retain(|name, _| !given.split(',').any(|pair| pair.split('=').next() == Some(name)));
+        table.options = varied_options(base, &table);
         let volatile = resolve(&|config| config.disk = Some(DiskMode::Volatile.name().to_owned()));
         let takes_catchup_entries = resolve(&|config| config.snapshot_catchup_entries = Some(10)).is_ok();
         let mut space = Self {
@@ -299,20 +296,4 @@ fn sample_config(base: &RunConfig) -> RunConfig {
 fn time_needed(test: &anyhow::Result<Test>) -> Option<Duration> {
     let error: &SequenceTooLong = test.as_ref().err()?.downcast_ref()?;
     Some(error.needed)
-}
-
-/// Returns the choices for the settings of etcd that the user has not made. Since 3.6, no flag is experimental.
-fn etcd_flags(base: &RunConfig, is_at_least_3_6: bool) -> Vec<Vec<String>> {
-    let prefix = if is_at_least_3_6 { "" } else { "experimental-" };
-    let settings: [(&str, &str, &[&str]); 4] = [
-        ("", "backend-batch-interval", &["2ms", "2s"]),
-        ("", "backend-batch-limit", &["1", "10"]),
-        (prefix, "compaction-batch-limit", &["1", "10"]),
-        ("", "pre-vote", &["false"]),
-    ];
-    let is_etcd = base.system().split(':').next() == Some("etcd");
-    let is_open = |name: &str| is_etcd && !base.etcd_flag.iter().any(|flag| flag.contains(name));
-    let open = settings.into_iter().filter(|(_, name, _)| is_open(name));
-    open.map(|(prefix, name, values)| values.iter().map(|value| format!("--{prefix}{name}={value}")).collect())
-        .collect()
 }

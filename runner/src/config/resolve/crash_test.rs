@@ -3,11 +3,18 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use tribunal_world_process::NetworkMode;
 
 use crate::config::RunConfig;
+use crate::config::capabilities::SystemTraits;
+use crate::config::settings::values::PerNode;
 
 /// The flags of a run that `tribunal crash-test` also has.
-const OWN_FLAGS: [&str; 8] = [
+const OWN_FLAGS: [&str; 12] = [
+    "nodes",
+    "concurrency",
+    "exclude",
+    "etcd-flag",
     "allow-untested",
     "system",
     "network",
@@ -18,23 +25,41 @@ const OWN_FLAGS: [&str; 8] = [
     "seed",
 ];
 
-/// Sets what a crash test implies: one node with one client, on a volatile disk, without other faults.
-pub(crate) fn restrict_settings(config: &mut RunConfig) -> anyhow::Result<()> {
+/// The default time limit of a cluster, whose tours and recoveries take longer than those of one node.
+pub(crate) const CLUSTER_TIME_LIMIT: Duration = Duration::from_secs(120);
+
+/// Sets what a crash test implies: volatile disks, and no faults but its own.
+pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -> anyhow::Result<()> {
     let is_none = |name: &String| name == "none";
     ensure!(
-        config.nodes.is_none_or(|nodes| nodes == 1)
-            && config.concurrency.is_none_or(|clients| clients.resolve(1) == 1)
-            && config.nemesis.iter().chain(&config.trigger).all(is_none)
-            && config.lie.is_none(),
-        "a crash test has one node, one client and no other faults; remove --nodes, --concurrency, --nemesis, \
-         --trigger and --lie"
+        config.nemesis.iter().chain(&config.trigger).all(is_none) && config.lie.is_none(),
+        "a crash test chooses its own faults; remove --nemesis, --trigger and --lie"
     );
-    (config.nodes, config.concurrency) = (Some(1), crate::config::settings::values::per_node("1").ok());
-    (config.nemesis, config.trigger) = (Some("none".to_owned()), vec!["none".to_owned()]);
+    config.nemesis = Some("none".to_owned());
+    config.trigger = vec!["none".to_owned()];
     config.disk = Some("volatile".to_owned());
-    // A single node need not wait for others before it elects itself.
-    config.heartbeat_interval.get_or_insert(Duration::from_millis(10));
-    config.election_timeout.get_or_insert(Duration::from_millis(50));
+
+    let nodes = *config.nodes.get_or_insert(1);
+    let clients = config.concurrency.get_or_insert(match nodes {
+        _ if system.is_embedded => PerNode::all(1),
+        1 => PerNode::all(4),
+        _ => PerNode::each(2),
+    });
+    ensure!(
+        !system.is_embedded || nodes == 1 && clients.resolve(1) == 1,
+        "the crash test of an embedded engine has one node and one client; remove --nodes and --concurrency"
+    );
+
+    // Every recovery waits for an election. A single node need not hear from others before it elects itself.
+    let heartbeat = *config
+        .heartbeat_interval
+        .get_or_insert(Duration::from_millis(if nodes == 1 { 10 } else { 30 }));
+    config.election_timeout.get_or_insert(heartbeat * 5);
+
+    // Nodes store the addresses of their peers, and only the private network has the same ones when a state is repeated.
+    if nodes > 1 && system.network.is_none() {
+        config.network.get_or_insert(NetworkMode::Auto);
+    }
     Ok(())
 }
 
@@ -42,7 +67,9 @@ pub(crate) fn restrict_settings(config: &mut RunConfig) -> anyhow::Result<()> {
 pub(crate) fn command(requested: &RunConfig) -> String {
     let mut flags = requested.flags();
     flags.remove("crash-test");
-    flags.entry("filesystem".to_owned()).or_insert("posix".to_owned());
+    if requested.nodes.is_none_or(|nodes| nodes == 1) {
+        flags.entry("filesystem".to_owned()).or_insert("posix".to_owned());
+    }
     let verb = match flags.keys().all(|flag| OWN_FLAGS.contains(&flag.as_str())) && flags.contains_key("system") {
         true => "crash-test",
         false => "run --crash-test",

@@ -239,6 +239,10 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
             || !system.has_virtual_time,
         "in simulation, the seed chooses the load; remove --load, --read-share and --delete-share"
     );
+    ensure!(
+        config.crash_state.is_none() || config.crash_test,
+        "--crash-state needs the settings of its crash test; pass the directory to `tribunal rerun`"
+    );
     if config.isolation.is_some() {
         let client = capabilities.system.built_in_client.as_ref();
         ensure!(

@@ -15,6 +15,7 @@ use crate::config::Check;
 use crate::config::capabilities::SystemTraits;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::{RunRecord, RunSpec};
+use crate::config::variation::Variation;
 
 impl RunSpec {
     /// Returns the run with the numbers and the schedule of a simulation's record.
@@ -98,6 +99,16 @@ impl RunSpec {
     pub(crate) fn recorded_as(self, record: RunRecord) -> Self {
         let mut spec = Self { record, ..self };
         spec.omit_ignored_flags();
+        spec
+    }
+
+    /// Returns the run with the settings of one tour. The backend applies its options.
+    pub(crate) fn varied(&self, variation: &Variation) -> Self {
+        let mut spec = self.clone();
+        spec.config.etcd_flag.extend_from_slice(&variation.etcd_flags);
+        spec.config.read_share = variation.read_share.or(self.config.read_share);
+        spec.config.delete_share = variation.delete_share.or(self.config.delete_share);
+        spec.clients.value_bytes = variation.value_bytes.unwrap_or(self.clients.value_bytes);
         spec
     }
 

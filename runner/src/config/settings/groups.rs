@@ -68,13 +68,17 @@ flag_group! {
     /// The settings of `tribunal crash-test`.
     CrashTestFlags(RunConfig { crash_test: true, name: "crash-test".to_owned(), ..RunConfig::default() }) {
         system: "System to test: a system file, or a name from `tribunal list systems`",
-        workload: "What the client does; see `tribunal list workloads` [default: register, or one that suits the system file]",
-        time_limit: "How long to try crash states [default: 30s, or up to 3m if a pass needs it]",
+        nodes: "Number of nodes; several are recorded on a tour of their recovery paths, and crash together [default: 1]",
+        workload: "What the clients do; see `tribunal list workloads` [default: register, or one that suits the system file]",
+        time_limit: "How long to try crash states [default: 30s, or 2m for several nodes; longer if a pass needs it]",
+        concurrency: "Number of clients during a tour [default: 4 for one server, 2n for several]",
+        exclude: "Targets that the store does not promise to survive, or `none` to override the system file",
+        etcd_flag,
         filesystem,
         torn_sectors,
-        network: "The node's network: `private` for a network namespace, `proxy` for a loopback address, or `auto` \
-                  [default: that of the system file]",
-        seed: "Seed for the requests and for the order of the states [default: random]",
+        network: "The nodes' network: `private` for a network namespace, `proxy` for a loopback address, or `auto` \
+                  [default: that of the system file, or auto for several nodes]",
+        seed: "Seed for the requests, the tours and the order of the states [default: random]",
         fail_fast: "Stop at the first finding",
         allow_untested,
         runs_dir,

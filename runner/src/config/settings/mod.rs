@@ -144,16 +144,20 @@ pub struct RunConfig {
     /// bundled store; otherwise as in the system file, or real]
     #[arg(help_heading = CLUSTER, long, value_name = "KIND")]
     pub(crate) disk: Option<String>,
-    /// Test one node against simulated power failures, as `tribunal crash-test` does
+    /// Test the recovery from simulated power failures, as `tribunal crash-test` does
     #[arg(help_heading = CRASH_TEST, hide_short_help = true, long)]
     pub(crate) crash_test: bool,
     /// The crash states to try: `ext4` for those of ext4 and XFS, or `posix` for all that no sync forbids [default:
-    /// posix]
+    /// posix for one node, ext4 for several]
     #[arg(help_heading = CRASH_TEST, hide_short_help = true, long, requires = "crash_test", value_parser = ["posix", "ext4"], hide_possible_values = true, value_name = "LEVEL")]
     pub(crate) filesystem: Option<String>,
     /// Also tear writes within a 512-byte sector, which few disks do
     #[arg(help_heading = CRASH_TEST, hide_short_help = true, long, requires = "crash_test")]
     pub(crate) torn_sectors: bool,
+    /// With `--from`, try only the state in this directory of a finding; `tribunal rerun` sets it
+    #[arg(help_heading = CRASH_TEST, hide_short_help = true, long, value_name = "DIR")]
+    #[serde(skip)]
+    pub(crate) crash_state: Option<PathBuf>,
     /// Network between the nodes: `private` gives each node its own host, `proxy` uses TCP proxies, and `auto` is private
     /// where this machine allows it [default: that of the system file, or proxy]
     #[arg(help_heading = CLUSTER, long, value_name = "MODE")]

@@ -104,6 +104,7 @@ impl RunConfig {
         Ok(Self {
             url: self.url.clone(),
             etcd_flag: self.etcd_flag.clone(),
+            crash_state: self.crash_state.clone(),
             check_time: self.check_time,
             check_memory: self.check_memory,
             check_steps: self.check_steps,

@@ -9,7 +9,7 @@ use super::commands::launch;
 use super::launcher::Launcher;
 use crate::children::Spawner;
 use crate::messages::{
-    BuiltInConnection, ClientStart, CommandClient, KnownLeader, MessageClient, ProtocolErrors, Transport,
+    BuiltInConnection, ClientStart, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors, Transport,
 };
 use crate::network::{Dialer, Site};
 use crate::system::file::{ClientKind, Route};
@@ -56,7 +56,8 @@ impl ClientFactory {
     pub(super) fn workload_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
         let layout = &self.launcher.layout;
         let transport = |node| self.transport(node, Some(number), self.errors.clone());
-        let client = MessageClient::new(node, transport(node)?);
+        let mut client = MessageClient::new(node, transport(node)?);
+        client.padding = layout.details.value_bytes.map(Padding);
         if layout.details.route != Route::Leader {
             return Some(client);
         }

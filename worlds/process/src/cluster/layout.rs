@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-
 use std::sync::Arc;
 
 use tribunal_disk::Control;
@@ -113,6 +112,7 @@ impl Layout {
             make_directory(control.folder())?;
             control
                 .set(&HEALTHY)
+                .and_then(|()| control.set_seed(self.config.seed.wrapping_add(node.0.into())))
                 .map_err(WorldError::file("write to", control.folder()))?;
         }
         // etcd warns about data that others may read.

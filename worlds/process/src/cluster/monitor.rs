@@ -181,7 +181,7 @@ impl Monitor {
     }
 
     /// Records changes of the leader until the future is dropped, if the system file has a `leader` probe.
-    async fn follow_named_leader(&self) {
+    pub(super) async fn follow_named_leader(&self) {
         let Some(file) = self.supervisor.layout.file().filter(|file| file.leader.is_some()) else {
             return;
         };

@@ -99,6 +99,11 @@ impl Probes {
         }
     }
 
+    /// Ends the clients that are kept. The next probe starts a new one.
+    pub(super) fn end_clients(&self) {
+        lock(&self.kept).clear();
+    }
+
     /// Runs a probe on a node, and returns its output.
     pub(super) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
         let details = &self.commands.layout().details;

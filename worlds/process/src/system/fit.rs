@@ -1,7 +1,7 @@
 //! Checks that a system can do what a command needs, before anything is started.
 //!
 //! The errors describe the system and name no flag, because the need may come from the command itself: a crash test
-//! always has one node.
+//! has one node by default.
 
 use super::System;
 use super::file::{ClientKind, Nodes, SystemFileError};

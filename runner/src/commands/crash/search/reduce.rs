@@ -5,12 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tribunal_world_process::disk::model::{Fate, Level};
-use tribunal_world_process::log_tail;
 
-use super::{Checked, SearchWorker};
-use crate::commands::crash::execute::{BREAKS_PROTOCOL, Execution};
-use crate::commands::crash::explain::{Condition, CrashFinding, FailedState};
-use crate::commands::crash::recording::{CrashKind, CrashState, history};
+use super::SearchWorker;
+use crate::commands::crash::execute::Execution;
+use crate::commands::crash::finding::{Condition, CrashFinding, FailedState};
+use crate::commands::crash::history::history;
+use crate::commands::crash::recording::{CrashKind, CrashState};
+use crate::commands::crash::recover::Checked;
+use crate::commands::crash::results::SearchResults;
+use crate::commands::crash::symptom::{BREAKS_PROTOCOL, Symptom};
 use crate::support::threads::lock;
 
 /// Time after which the reduction of a failing state ends.
@@ -22,21 +25,30 @@ const RECOVERIES: u32 = 5;
 /// Number of findings after which further failing states are only counted.
 const FINDINGS_MAX: usize = 10;
 
+/// The same limit for one symptom of a cluster. Damage from one step of the tour is still there in all later steps.
+const CLUSTER_FINDINGS_PER_SYMPTOM: usize = 3;
+
 impl SearchWorker<'_> {
-    /// Collects what a finding needs from a recovery that has just failed.
-    pub(super) fn failure(&self, state: CrashState, execution: Execution) -> anyhow::Result<FailedState> {
-        let (symptom, before) = (
-            execution.symptom.expect("it has failed"),
-            state.steps(self.shared.level == Level::Posix),
-        );
+    /// Collects what a finding needs from the recovery that has just ended, if the store has failed it.
+    pub(super) fn failure(&self, state: CrashState, execution: Execution) -> anyhow::Result<Option<FailedState>> {
+        let is_excused = self.needs_rejected_call(&execution);
+        let Some(symptom) = execution.symptom.filter(|_| !is_excused) else {
+            return Ok(None);
+        };
+        let before = state.steps(self.shared.plan.level == Level::Posix);
         let needs_reads = symptom.finding.is_some()
             && state.recording.kind == CrashKind::AfterKill
             && !matches!(
-                self.check(&history(&state.steps(false), &execution.steps))?,
+                self.executor.check(&history(&state.steps(false), &execution.steps))?,
                 Checked::Violated(_)
             );
-        let losses = state.model().unsynced().cause(&state.loss);
-        let mut conditions = BTreeSet::from_iter(losses.into_iter().map(Condition::Loses));
+
+        let losses = state
+            .disks()
+            .into_iter()
+            .flat_map(|(_, model, loss)| model.unsynced().cause(&loss));
+        let mut conditions = BTreeSet::from_iter(losses.map(Condition::Loses));
+        conditions.extend(state.tour_step().map(|step| Condition::Step(step.name())));
         conditions.extend((!state.is_ext4()).then_some(Condition::Posix));
         conditions.extend(state.recording.origin.is_some().then_some(Condition::SecondCrash));
         conditions.extend(
@@ -46,58 +58,131 @@ impl SearchWorker<'_> {
                 .then_some(Condition::NoResponse),
         );
         conditions.extend(needs_reads.then_some(Condition::ReadAfterKill));
-        Ok(FailedState {
+        Ok(Some(FailedState {
             history: history(&before, &execution.steps),
-            log: log_tail(&self.executor.node.log(), 200),
+            logs: self.executor.logs(),
             symptom,
             state,
             conditions,
-        })
+            harmless_order: None,
+        }))
     }
 
     /// Confirms and reduces a failure, and adds its finding.
     pub(super) async fn investigate(&mut self, mut failed: FailedState, had_client: bool) -> anyhow::Result<()> {
-        if self.is_known(&failed) {
+        if self.is_known(&failed) || self.only_lacks_peers(&failed).await? {
             return Ok(());
         }
-        let spec = &self.shared.test.spec;
         let is_excusable = failed.symptom.is_timeout || had_client && failed.symptom.kind == BREAKS_PROTOCOL;
-        match self.retry(failed.state.clone(), spec.checks.liveness_bound).await? {
+        match self
+            .retry(failed.state.clone(), self.executor.spec.checks.liveness_bound)
+            .await?
+        {
             Some(again) if is_excusable => failed = again,
             Some(_) => {}
             // The first wait is shorter than the liveness bound, and a client may still have its old connection.
             None if is_excusable => {
                 self.stale_clients += u32::from(had_client);
-                let retried = &mut lock(&self.shared.results).retried;
-                *retried = (retried.0 + 1, failed.symptom.kind);
+                lock(&self.shared.results).retried.add(&failed.symptom.kind);
                 return Ok(());
             }
             None => return self.report_intermittent(failed).await,
         }
 
+        let deadline = Instant::now() + REDUCTION_TIME.max(self.slowest * 4);
+        failed = self.narrow_to_one_node(failed, deadline).await?;
+
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
-        let deadline = Instant::now() + REDUCTION_TIME;
         if !failed.is_ext4() {
             failed = self.reduce(failed, Level::Posix, deadline).await?;
         }
         if !failed.is_ext4() && failed.state.recording.origin.as_ref().is_none_or(CrashState::is_ext4) {
-            let on_ext4 = failed
-                .state
-                .model()
-                .unsynced()
-                .restrict(Level::Ext4, &failed.state.loss);
-            failed = self.prefer(failed.state.with(on_ext4), failed).await?;
+            failed = self.prefer(failed.state.on_ext4(), failed).await?;
         }
         if failed.is_ext4() {
             failed = self.reduce(failed, Level::Ext4, deadline).await?;
         }
+
         if !self.is_known(&failed) {
             failed = self.crash_earlier(failed, deadline).await?;
-            if !self.is_known(&failed) {
-                self.add_finding(CrashFinding::new(failed));
+            self.try_other_quorum(&mut failed).await?;
+            self.add_finding(CrashFinding::of_state(failed, &self.executor));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the nodes fail only because they refuse to run without all of their peers.
+    async fn only_lacks_peers(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
+        let order = &failed.state.order;
+        let quorum = BTreeSet::from_iter(order.first.iter().copied());
+        let can_do_without = {
+            let results = lock(&self.shared.results);
+            results.quorums.get(&quorum).is_some_and(|served| served.succeeded > 0)
+        };
+        if order.rest.is_empty() || can_do_without || self.shared.plan.promises_failover {
+            return Ok(false);
+        }
+
+        let together = CrashState {
+            order: order.all_at_once(),
+            ..failed.state.clone()
+        };
+        let recovers = self
+            .retry(together, self.executor.spec.checks.liveness_bound)
+            .await?
+            .is_none();
+        if recovers {
+            lock(&self.shared.results).quorums.entry(quorum).or_default().add(false);
+        }
+        Ok(recovers)
+    }
+
+    /// Spares the nodes whose losses the failure does not need. If it needs only one, the crash is aimed at that node.
+    async fn narrow_to_one_node(&mut self, mut failed: FailedState, deadline: Instant) -> anyhow::Result<FailedState> {
+        let disks = failed.state.disks();
+        for (node, _, loss) in disks.iter().skip(1) {
+            let mut spared = failed.state.clone();
+            spared.others.remove(node);
+            match loss.is_empty() {
+                true => failed.state = spared,
+                false if Instant::now() < deadline => failed = self.prefer(spared, failed).await?,
+                false => {}
             }
         }
-        self.shared.stop.fetch_or(spec.config.fail_fast, Ordering::SeqCst);
+
+        if let Some((node, _, loss)) = disks
+            .into_iter()
+            .find(|(node, ..)| failed.state.others.keys().eq([node]))
+        {
+            let aimed = CrashState {
+                node,
+                others: [].into(),
+                ..failed.state.with(loss)
+            };
+            failed = self.prefer(aimed, failed).await?;
+        }
+        Ok(failed)
+    }
+
+    /// Finds out whether the failure depends on the nodes that start first.
+    async fn try_other_quorum(&mut self, failed: &mut FailedState) -> anyhow::Result<()> {
+        let state = failed.state.clone();
+        let Some(&joining) = state.order.rest.first() else {
+            return Ok(());
+        };
+        let order = self
+            .roles
+            .restart_orders(joining)
+            .into_iter()
+            .max_by_key(|order| order.first.contains(&state.node));
+        if let Some(order) = order {
+            let other = CrashState {
+                order: order.clone(),
+                ..state
+            };
+            let recovers = self.retry(other, self.patience()).await?.is_none() && !self.shared.is_stopped();
+            failed.harmless_order = recovers.then_some(order);
+        }
         Ok(())
     }
 
@@ -109,40 +194,63 @@ impl SearchWorker<'_> {
             failures += u32::from(again.is_some_and(|again| again.is_like(&failed)));
         }
 
-        if !self.is_known(&failed) {
-            let mut finding = CrashFinding::new(failed);
-            if !self.shared.is_stopped() {
-                finding.note_rate(failures, RECOVERIES);
-            }
-            self.add_finding(finding);
+        let mut finding = CrashFinding::of_state(failed, &self.executor);
+        if !self.shared.is_stopped() {
+            finding.note_rate(failures, RECOVERIES);
         }
-        self.shared
-            .stop
-            .fetch_or(self.shared.test.spec.config.fail_fast, Ordering::SeqCst);
+        self.add_finding(finding);
         Ok(())
     }
 
     /// Counts a failure toward the finding that explains it, and returns false if there is none.
     fn is_known(&self, failed: &FailedState) -> bool {
-        let mut results = lock(&self.shared.results);
+        self.count_if_known(&mut lock(&self.shared.results), &failed.symptom, &failed.conditions, 1)
+    }
+
+    fn count_if_known(
+        &self,
+        results: &mut SearchResults,
+        symptom: &Symptom,
+        conditions: &BTreeSet<Condition>,
+        states: u64,
+    ) -> bool {
         // The end of the test cuts a reduction short, which is only acceptable for the first finding.
-        let is_closed = results.findings.len() >= if self.shared.is_stopped() { 1 } else { FINDINGS_MAX };
-        let known = results.findings.iter_mut().find(|finding| finding.explains(failed));
-        let is_known = known.map(|finding| finding.states += 1).is_some() || is_closed;
-        results.failed += u64::from(is_known);
+        let findings_max = if self.shared.is_stopped() { 1 } else { FINDINGS_MAX };
+        let alike = results
+            .findings
+            .iter()
+            .filter(|finding| finding.symptom.is_like(symptom))
+            .count();
+        let is_closed = results.findings.len() >= findings_max
+            || self.shared.plan.is_cluster && alike >= CLUSTER_FINDINGS_PER_SYMPTOM;
+
+        let known = results
+            .findings
+            .iter_mut()
+            .find(|finding| finding.explains(symptom, conditions));
+        let is_known = known.map(|finding| finding.states += states).is_some() || is_closed;
+        results.failed += if is_known { states } else { 0 };
         is_known
     }
 
-    fn add_finding(&self, mut finding: CrashFinding) {
+    /// Adds a finding, unless another worker has added one for its cause in the meantime.
+    pub(super) fn add_finding(&self, mut finding: CrashFinding) {
         let mut results = lock(&self.shared.results);
-        let replaced = results.findings.extract_if(.., |old| finding.replaces(old));
-        let states: u64 = replaced.map(|old| old.states).sum();
-        if states == 0 {
-            results.news.push(finding.headline.clone());
+        if !self.count_if_known(&mut results, &finding.symptom, &finding.conditions, finding.states) {
+            let replaced = results
+                .findings
+                .extract_if(.., |old| finding.explains(&old.symptom, &old.conditions));
+            let states: u64 = replaced.map(|old| old.states).sum();
+            if states == 0 {
+                results.news.push(finding.headline.clone());
+            }
+            results.failed += finding.states;
+            finding.states += states;
+            results.findings.push(finding);
         }
-        finding.states += states;
-        results.failed += 1;
-        results.findings.push(finding);
+        self.shared
+            .stop
+            .fetch_or(self.executor.spec.config.fail_fast, Ordering::SeqCst);
     }
 
     /// Keeps ever smaller parts of the loss on the disk, as long as the state still fails in the same way. Then loses
@@ -190,7 +298,7 @@ impl SearchWorker<'_> {
                 Some(state) => self.retry(state, self.patience()).await?,
                 None => None,
             };
-            match other.filter(|other| other.is_like(&failed) && other.conditions.is_subset(&failed.conditions)) {
+            match other.filter(|other| other.is_like(&failed) && other.cause().is_subset(&failed.conditions)) {
                 Some(other) => failed = other,
                 None => first = middle + 1,
             }
@@ -209,11 +317,10 @@ impl SearchWorker<'_> {
         if self.shared.is_stopped() {
             return Ok(None);
         }
-        self.executor.client = None;
-        let execution = self
-            .recover(&state, &state.model().state(&state.loss), patience)
-            .await?;
-        let failed = execution.filter(|execution| execution.symptom.is_some());
-        failed.map(|execution| self.failure(state, execution)).transpose()
+        self.executor.kept_client.take();
+        match self.recover(&state.recovery(self.shared.plan.level), patience).await? {
+            Some(execution) => self.failure(state, execution),
+            None => Ok(None),
+        }
     }
 }

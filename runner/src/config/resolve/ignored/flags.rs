@@ -31,11 +31,11 @@ pub(super) const RULES: &[FlagRule] = &[
     IgnoreRule {
         settings: "rate load",
         when: |spec, _| spec.config.crash_test,
-        reason: "a crash test sends one request after another, without pauses",
+        reason: "a crash test sets the pace of its requests",
     },
     IgnoreRule {
         settings: "op-timeout",
-        when: |spec, _| spec.config.crash_test,
+        when: |spec, _| spec.config.crash_test && spec.cluster.nodes == 1,
         reason: "a crash test waits for each response for up to --liveness-bound",
     },
     IgnoreRule {
@@ -49,9 +49,9 @@ pub(super) const RULES: &[FlagRule] = &[
         reason: "a crash test does not check availability; --liveness-bound limits each recovery",
     },
     IgnoreRule {
-        settings: "nemesis-interval fault-timing overlap exclude upgrade-to",
+        settings: "nemesis-interval fault-timing overlap upgrade-to",
         when: |spec, _| spec.config.crash_test,
-        reason: "a crash test has no faults other than power failures",
+        reason: "a crash test chooses its own faults",
     },
     IgnoreRule {
         settings: "keep-data",
@@ -77,7 +77,7 @@ pub(super) const RULES: &[FlagRule] = &[
     IgnoreRule {
         settings: "value-bytes",
         when: |spec, _| is_built_in(spec) && !uses_etcd_api(spec),
-        reason: "this client gets plain numbers; only the client for etcd's API pads its values",
+        reason: "it applies only to etcd's API; for a client program, set `client.value_bytes` in the system file",
     },
     IgnoreRule {
         settings: "value-bytes",
@@ -102,7 +102,7 @@ pub(super) const RULES: &[FlagRule] = &[
     // The faults
     IgnoreRule {
         settings: "nemesis-interval fault-timing overlap exclude",
-        when: |spec, _| !has_faults(spec),
+        when: |spec, _| !(has_faults(spec) || spec.config.crash_test && spec.cluster.nodes > 1),
         reason: "the test injects no faults",
     },
     IgnoreRule {

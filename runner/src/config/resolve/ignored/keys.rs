@@ -49,11 +49,6 @@ pub(super) const RULES: &[KeyRule] = &[
         reason: "the file has no client `command`",
     },
     IgnoreRule {
-        settings: "client.failover",
-        when: |key| !key.file.has("client.route"),
-        reason: "every node must serve clients anyway, unless `route` is \"leader\"",
-    },
-    IgnoreRule {
         settings: "integrity",
         when: |key| key.file.has("compose") || key.file.has("hosts") || key.file.has("endpoints"),
         reason: "only a crash test runs it, which needs a [node] on this machine",

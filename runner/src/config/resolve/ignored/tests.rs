@@ -19,7 +19,7 @@ use crate::config::resolve::{Request, Selection, resolve};
 
 /// The flags that every run applies or rejects.
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
-    trigger seed world defect crash-test filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
+    trigger seed world defect crash-test crash-state filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
     liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast";
 
 /// The keys of each table of a system file that some command applies, unless the file is rejected.
@@ -35,7 +35,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("ssh.", "upload config sudo directory keep_data agent agent_directory"),
     (
         "client.",
-        "command api url workload isolation route read_share functions.*",
+        "command api url workload isolation route failover value_bytes read_share functions.*",
     ),
     ("fault.*.", "start stop check about target during"),
     ("membership.", "add remove list join start_first"),
@@ -107,7 +107,6 @@ const KEY_CASES: &str = "
     timeouts.leader = '1s' | local | local leader='true'
     timeouts.holds = '1s' | local | local holds='true'
     timeouts.client = '1s' | api | local
-    client.failover = true | local | local client.route='leader'
     integrity = 'true' | ssh | local
     search.nodes = [3] | running | local
     guarantees.set = 'eventual' | local | local client.functions.set=['read','add']

@@ -33,13 +33,16 @@ pub(crate) struct ClientTable {
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
-    /// With `route = "leader"`: true if any majority of the nodes elects a leader by itself, as in Raft. After the
-    /// faults, a run then pauses the leader, and requires the followers to take over. Default: false.
+    /// True if any majority of the nodes elects a leader by itself, as in Raft. A crash test then requires each bare quorum
+    /// to serve. With `route = "leader"`, a run also requires the followers to take over. Default: false.
     #[serde(default)]
     pub failover: bool,
     /// The share of the operations of built-in workloads that read, between 0 and 1. Default: about half, and 0.03 for
     /// `set`.
     pub read_share: Option<Spanned<f64>>,
+    /// Sends the values of `register` to a client `command` as text of up to this many bytes, at most 262144. Default:
+    /// plain numbers.
+    pub value_bytes: Option<Spanned<u32>>,
     /// The functions that the client implements, by workload.
     #[serde(default)]
     pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
@@ -70,6 +73,19 @@ pub struct ApiSettings {
 }
 
 impl ClientTable {
+    pub(super) fn value_bytes(&self) -> Result<Option<u32>, Mistake> {
+        let Some(size) = &self.value_bytes else { return Ok(None) };
+        let has_registers = self.functions.keys().any(|name| name.get_ref() == "register");
+        let problem = match *size.get_ref() {
+            _ if self.command.is_none() || !has_registers => {
+                "this key needs a `command` with `functions.register`; remove it"
+            }
+            bytes @ 32..=262_144 => return Ok(Some(bytes)),
+            _ => "expected a number from 32 to 262144",
+        };
+        Err((size.span(), problem.to_owned()))
+    }
+
     pub(super) fn read_share(&self) -> Result<Option<f64>, Mistake> {
         let Some(share) = &self.read_share else { return Ok(None) };
         match *share.get_ref() {

@@ -33,7 +33,9 @@ pub struct Details {
     /// The nodes to which clients send their requests.
     pub route: Route,
     /// True if any majority of the nodes elects a leader by itself.
-    pub promises_failover: bool,
+    pub(crate) promises_failover: bool,
+    pub(crate) value_bytes: Option<u32>,
+    pub(crate) is_embedded: bool,
     /// The share of the operations that read, if the file sets one.
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.
@@ -57,5 +59,23 @@ impl Details {
         let own = std::env::var_os("PATH").unwrap_or_default();
         let all = std::env::split_paths(&own).chain(self.path.iter().cloned());
         std::env::join_paths(all).ok().filter(|_| !self.path.is_empty())
+    }
+}
+
+#[doc(hidden)]
+impl Details {
+    /// Returns `client.failover`.
+    pub fn promises_failover(&self) -> bool {
+        self.promises_failover
+    }
+
+    /// Returns `client.value_bytes`.
+    pub fn value_bytes(&self) -> Option<u32> {
+        self.value_bytes
+    }
+
+    /// Returns true if the client opens the data itself, in place of a server.
+    pub fn is_embedded(&self) -> bool {
+        self.is_embedded
     }
 }

@@ -137,8 +137,10 @@ fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<d
 impl Document {
     /// Checks every key, and how the keys fit together.
     pub(super) fn check(mut self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
+        let mut is_embedded = false;
         if self.node.is_none() && self.role.is_empty() && self.endpoints.is_none() && self.compose.is_none() {
             self.node = self.client.as_mut().and_then(node::embedded);
+            is_embedded = self.node.is_some();
         }
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
         let has_volatile_disk = node::has_volatile_disk(self.node.iter().chain(&self.role));
@@ -203,6 +205,10 @@ impl Document {
             .map(|client| client.get_ref().route)
             .unwrap_or_default();
         let promises_failover = self.client.as_ref().is_some_and(|client| client.get_ref().failover);
+        let value_bytes = self
+            .client
+            .as_ref()
+            .map_or(Ok(None), |client| client.get_ref().value_bytes())?;
         let read_share = self
             .client
             .as_ref()
@@ -236,6 +242,8 @@ impl Document {
             roles,
             route,
             promises_failover,
+            value_bytes,
+            is_embedded,
             read_share,
             api,
             more_functions: more_functions.transpose()?.unwrap_or_default(),

@@ -16,7 +16,7 @@ const MEMORY_MIN_KIB: u64 = 2 << 20;
 const JOBS_PER_CORE: usize = 4;
 
 /// The number of tests that may run at a time. It grows while the machine is idle, and shrinks while it is busy.
-pub(super) struct JobLimit {
+pub(crate) struct JobLimit {
     jobs: usize,
     measured: Instant,
     ticks: Option<CpuTicks>,

@@ -1,0 +1,163 @@
+//! A client of a crash test, which performs one operation at a time and records it.
+
+use std::num::NonZeroU32;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use tribunal_history::{NodeId, ProcessId, Value};
+use tribunal_workload::drive::perform_once;
+use tribunal_workload::{Client as _, ClientIndex, Completion, Generator, Op, RegisterSettings, Worker};
+use tribunal_world_process::disk::monotonic_ns;
+
+use super::execute::{DEPTH_MAX, Session};
+use super::history::ClientStep;
+use super::symptom::Symptom;
+use crate::config::BoxClient;
+use crate::config::spec::RunSpec;
+use crate::support::threads::lock;
+
+/// Returns the number of generators that may write to one history. Each has its own values.
+pub(super) fn generator_count(spec: &RunSpec) -> u32 {
+    spec.clients.count + (DEPTH_MAX - 1) * u32::from(spec.cluster.nodes)
+}
+
+pub(super) struct CrashClient<'a> {
+    session: &'a Session<'a>,
+    /// Its identity in the history.
+    number: u32,
+    pub connection: BoxClient,
+    pub generator: Box<dyn Generator>,
+}
+
+impl<'a> CrashClient<'a> {
+    /// Creates client `number` of the workload.
+    pub fn of_workload(session: &'a Session<'a>, number: u32, node: NodeId) -> Self {
+        Self::new(session, number, number, node)
+    }
+
+    /// Creates the client of a node for a recovery that follows `depth` earlier runs.
+    pub fn of_recovery(session: &'a Session<'a>, depth: u32, node: NodeId) -> Self {
+        let spec = &session.executor.spec;
+        let index = spec.clients.count + (depth - 1) * u32::from(spec.cluster.nodes) + u32::from(node.0 - 1);
+
+        // On a single node, it continues the first client's session. A restarted replica may lag behind that session.
+        let number = if spec.cluster.nodes == 1 { 0 } else { index };
+        Self::new(session, number, index, node)
+    }
+
+    fn new(session: &'a Session<'a>, number: u32, index: u32, node: NodeId) -> Self {
+        let executor = session.executor;
+        let spec = &executor.spec;
+        let settings = RegisterSettings {
+            keys: NonZeroU32::new(spec.clients.keys).unwrap_or(NonZeroU32::MIN),
+            mix: spec.mix(index),
+            value_bytes: spec.clients.value_bytes,
+            ..RegisterSettings::default()
+        };
+        let count = generator_count(spec);
+        Self {
+            session,
+            number,
+            connection: executor
+                .kept_client
+                .take()
+                .unwrap_or_else(|| executor.connect(number, node)),
+            generator: spec.generator(settings, ClientIndex { index, count }),
+        }
+    }
+
+    /// Performs operations until one succeeds. `kind` is the symptom if none does.
+    pub async fn retry(&mut self, kind: &str, next: impl Fn(&mut dyn Generator) -> Op) -> Result<(), Symptom> {
+        let patience = self.session.patience;
+        let began = Instant::now();
+        loop {
+            let op = next(&mut *self.generator);
+            match self.perform_within(&op, self.timeout().max(began.elapsed())).await {
+                Ok(()) => return Ok(()),
+                Err(error) if began.elapsed() >= patience => {
+                    let error = self.session.nodes.about(self.connection.node(), &error);
+                    return Err(Symptom::timeout(kind, patience, &error));
+                }
+                Err(_) => sleep(began.elapsed() / 4).await,
+            }
+        }
+    }
+
+    /// Performs one operation, and returns the reason if it did not succeed.
+    pub async fn perform(&mut self, op: &Op) -> Result<(), String> {
+        self.perform_within(op, self.timeout()).await
+    }
+
+    /// A cluster may drop a request during an election, while a single node answers sooner or later.
+    fn timeout(&self) -> Duration {
+        let spec = &self.session.executor.spec;
+        match spec.cluster.nodes {
+            1 => self.session.patience,
+            _ => spec.config.op_timeout(),
+        }
+    }
+
+    async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), String> {
+        let session = self.session;
+        let connected = self.connection.connect(timeout).await;
+        connected.map_err(|failure| format!("the client cannot connect: {failure:?}"))?;
+
+        let worker = Worker {
+            env: &session.executor.env,
+            client: &mut self.connection,
+            recorder: &session.steps,
+            process: ProcessId(self.number),
+            lane: ClientIndex { index: 0, count: 1 },
+            settings: tribunal_workload::Settings {
+                gap_mean: Duration::ZERO,
+                operation_timeout: timeout,
+                connect_timeout: timeout,
+            },
+            stop: &session.executor.shared.stop,
+            kept: None,
+        };
+        perform_once(worker, &mut *self.generator, op).await;
+
+        let steps = lock(&session.steps.0);
+        let error = steps
+            .iter()
+            .rfind(|step| step.client == self.number)
+            .and_then(ClientStep::error);
+        error.map_or(Ok(()), |error| Err(error.to_owned()))
+    }
+}
+
+/// Records the operations of all clients, in the order of their invocations. A process ID is the number of a client.
+#[derive(Clone, Default)]
+pub(super) struct StepRecorder(pub Arc<Mutex<Vec<ClientStep>>>);
+
+impl tribunal_workload::Recorder for StepRecorder {
+    fn invoked(&self, client: ProcessId, node: NodeId, function: &str, input: &Value) {
+        let now_ns = monotonic_ns();
+        lock(&self.0).push(ClientStep {
+            client: client.0,
+            node,
+            function: function.to_owned(),
+            input: input.clone(),
+            completion: None,
+            invoked_ns: now_ns,
+            completed_ns: now_ns,
+            binding_ns: u64::MAX,
+            is_read_back: false,
+        });
+    }
+
+    fn completed(&self, client: ProcessId, completion: &Completion) {
+        if let Some(step) = lock(&self.0).iter_mut().rfind(|step| step.client == client.0) {
+            step.completed_ns = monotonic_ns();
+            step.binding_ns = step.completed_ns;
+            step.completion = Some(completion.clone());
+        }
+    }
+
+    /// Processes are numbered when a history is assembled.
+    fn new_process(&self) -> ProcessId {
+        ProcessId(0)
+    }
+}

@@ -1,0 +1,188 @@
+//! The findings of a crash test, and the rules by which failing states share one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex_lite::Regex;
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
+use tribunal_reports::FileOperationRow;
+
+use super::execute::{Execution, Executor};
+use super::recording::CrashState;
+use super::recover::RestartOrder;
+use super::saved::SavedState;
+use super::symptom::Symptom;
+use super::{explain, picture};
+use crate::verdict::BuiltIn;
+
+/// A crash state from which the nodes did not recover.
+pub(super) struct FailedState {
+    pub state: CrashState,
+    pub symptom: Symptom,
+    pub history: Vec<Event>,
+    /// The end of each node's output during the recovery.
+    pub logs: BTreeMap<NodeId, String>,
+    pub conditions: BTreeSet<Condition>,
+    /// Another order of the restarts, in which the same files recover.
+    pub harmless_order: Option<RestartOrder>,
+}
+
+/// Something that a failure may depend on. A finding with fewer conditions is simpler or more serious.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    /// This kind of change is lost.
+    Loses(String),
+    /// The crash comes in this step of the tour.
+    Step(String),
+    /// Level `ext4` does not allow the state.
+    Posix,
+    SecondCrash,
+    /// No operation has been acknowledged.
+    NoResponse,
+    /// No acknowledged write is lost, only data that a read returned after a plain kill.
+    ReadAfterKill,
+    /// The tour itself has failed, before any crash of all nodes.
+    DuringTour,
+}
+
+impl FailedState {
+    /// Returns true if it fails in the same way as `other`.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let needs_reads = |failed: &Self| failed.conditions.contains(&Condition::ReadAfterKill);
+        self.symptom.is_like(&other.symptom) && needs_reads(self) == needs_reads(other)
+    }
+
+    pub fn is_ext4(&self) -> bool {
+        !self.conditions.contains(&Condition::Posix)
+    }
+
+    /// Returns the conditions that identify its cause. The step of the tour counts only if neither a message nor a lost change
+    /// does, since most bugs show in several steps.
+    pub fn cause(&self) -> BTreeSet<Condition> {
+        let mut conditions = self.conditions.clone();
+        if !self.symptom.signature.is_empty() || conditions.iter().any(|one| matches!(one, Condition::Loses(_))) {
+            conditions.retain(|condition| !matches!(condition, Condition::Step(_)));
+        }
+        conditions
+    }
+}
+
+/// The failing states that share a cause, with the smallest of them.
+pub(super) struct CrashFinding {
+    pub symptom: Symptom,
+    pub conditions: BTreeSet<Condition>,
+    pub states: u64,
+    pub headline: String,
+    pub finding: Finding,
+    /// `None` for a failure of the tour itself.
+    pub saved: Option<SavedState>,
+    pub rows: Vec<FileOperationRow>,
+    pub history: Vec<Event>,
+    pub logs: BTreeMap<NodeId, String>,
+}
+
+impl CrashFinding {
+    /// Creates a finding without files. `when` is a phrase such as `after a crash`, and `cause` a clause for the headline.
+    pub fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
+        let property = BuiltIn::CrashRecovery.id();
+        let (effect, mut finding) = match symptom.finding.take() {
+            Some(finding) => (symptom.detail.clone(), *finding),
+            None => {
+                let sentence = format!("{}{}, {}.", when[..1].to_uppercase(), &when[1..], symptom.clause());
+                let mut finding = Finding::new(
+                    property,
+                    AnomalyClass::BrokenPromise,
+                    sentence.replacen("After a ", "After the ", 1),
+                );
+                finding.time_ns = history.last().map_or(0, Event::time_ns);
+                (format!("{} {when}", symptom.kind), finding)
+            }
+        };
+        property.clone_into(&mut finding.property);
+
+        // The edges of a cycle must stay at the end of its sentence.
+        let edges_at = finding
+            .sentence
+            .find(" T1 must precede T")
+            .unwrap_or(finding.sentence.len());
+        let (lead, edges) = finding.sentence.split_at(edges_at);
+        finding.sentence = format!("{} {explanation}{edges}", with_short_lists(lead));
+        Self {
+            symptom,
+            conditions: BTreeSet::new(),
+            states: 1,
+            headline: format!("{effect} · {cause}"),
+            finding,
+            saved: None,
+            rows: Vec::new(),
+            history,
+            logs: BTreeMap::new(),
+        }
+    }
+
+    pub fn of_state(failed: FailedState, executor: &Executor<'_>) -> Self {
+        let cause = explain::cause(&failed.state);
+        let explanation = explain::explanation(&failed) + &executor.variation.sentence();
+        Self {
+            conditions: failed.cause(),
+            saved: Some(SavedState::new(
+                failed.state.recovery(executor.shared.plan.level),
+                executor,
+                &cause,
+                &explanation,
+            )),
+            rows: picture::rows(&failed.state),
+            logs: failed.logs,
+            ..Self::new(failed.symptom, "after a crash", &cause, &explanation, failed.history)
+        }
+    }
+
+    pub fn of_tour(symptom: Symptom, execution: &Execution, history: Vec<Event>, executor: &Executor<'_>) -> Self {
+        // The times of a history begin with its first operation.
+        let first_ns = execution.steps.first().map_or(0, |step| step.invoked_ns);
+        let time_ns = symptom
+            .finding
+            .as_ref()
+            .map_or(execution.end_ns, |finding| first_ns + finding.time_ns);
+        let (cause, explanation) = explain::tour_until(&execution.tour, time_ns);
+        Self {
+            conditions: [Condition::DuringTour].into(),
+            states: 0,
+            logs: executor.logs(),
+            ..Self::new(
+                symptom,
+                "during the tour",
+                &cause,
+                &(explanation + &executor.variation.sentence()),
+                history,
+            )
+        }
+    }
+
+    /// Says that the state does not always fail.
+    pub fn note_rate(&mut self, failures: u32, recoveries: u32) {
+        let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
+        self.headline += &format!(" · it {rate}");
+        let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
+        self.finding.sentence.insert_str(0, &lead);
+    }
+
+    /// Returns true if a failure has the same symptom, and meets all conditions of this finding.
+    pub fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<Condition>) -> bool {
+        self.symptom.is_like(symptom) && self.conditions.is_subset(conditions)
+    }
+
+    /// Returns a key that sorts the most serious finding first, and among those one that can be started again.
+    pub fn rank(&self) -> impl Ord + use<> {
+        use Condition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
+        let has = [ReadAfterKill, NoResponse, Posix, SecondCrash, DuringTour].map(|one| self.conditions.contains(&one));
+        (has, self.conditions.len())
+    }
+}
+
+/// Leaves out the middle of long lists. A recovery reads everything that the workload has written.
+fn with_short_lists(sentence: &str) -> String {
+    let list = Regex::new(r"\[((?:[^\s\[\]]+ ){4})(?:[^\s\[\]]+ ){4,}((?:[^\s\[\]]+ ){3}[^\s\[\]]+)\]");
+    list.expect("a valid pattern")
+        .replace_all(sentence, "[$1… $2]")
+        .into_owned()
+}

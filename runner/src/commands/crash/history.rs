@@ -1,0 +1,169 @@
+//! The operations of the clients, and the history that spans a crash.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tribunal_history::{Cause, CauseCode, Event, Invocation, NodeId, Phase, PhaseEvent, ProcessId, Seq, Value};
+use tribunal_workload::Completion;
+
+use crate::checks::availability::is_write;
+
+/// The time that a history shows between a crash and the recovery, which really runs much later.
+const DOWNTIME_NS: u64 = 100_000_000;
+
+/// An operation of a client. Its times are on the clock of the file operations.
+#[derive(Clone, Debug)]
+pub(super) struct ClientStep {
+    pub client: u32,
+    pub node: NodeId,
+    pub function: String,
+    pub input: Value,
+    /// The result; none if the nodes went down first.
+    pub completion: Option<Completion>,
+    pub invoked_ns: u64,
+    pub completed_ns: u64,
+    /// The time from which on a crash must respect the result. That is later than its completion if the disk has seen its
+    /// stores to mapped memory only afterward.
+    pub binding_ns: u64,
+    /// True for the reads with which a recovery begins.
+    pub is_read_back: bool,
+}
+
+impl ClientStep {
+    pub fn is_ok(&self) -> bool {
+        matches!(self.completion, Some(Completion::Ok(_)))
+    }
+
+    pub fn is_acknowledged_write(&self) -> bool {
+        self.is_ok() && is_write(&self.function, &self.input)
+    }
+
+    /// Returns the reason if it has ended without success.
+    pub fn error(&self) -> Option<&str> {
+        match self.completion.as_ref()? {
+            Completion::Fail(cause) | Completion::Info(cause) => Some(&cause.text),
+            Completion::Ok(_) => None,
+        }
+    }
+
+    pub fn revision(&self) -> Option<i64> {
+        match &self.completion {
+            Some(Completion::Ok(reply)) => Some(reply.revision?.0),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the history of the operations before a crash, and of those of the recovery.
+pub(super) fn history(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Vec<Event> {
+    let mut builder = HistoryBuilder::default();
+    builder.add(before.iter().map(|step| &**step), 0);
+    if !after.is_empty() {
+        let time_ns = builder.events.last().map_or(0, Event::time_ns) + DOWNTIME_NS;
+        let seq = builder.next_seq();
+        builder.events.push(Event::Phase(PhaseEvent {
+            seq,
+            time_ns,
+            phase: Phase::FinalReads,
+        }));
+        builder.add(after.iter(), time_ns);
+    }
+    builder.events
+}
+
+#[derive(Default)]
+struct HistoryBuilder {
+    events: Vec<Event>,
+    /// The current process of each client. An indeterminate operation retires it.
+    processes: BTreeMap<u32, ProcessId>,
+    process_count: u32,
+}
+
+impl HistoryBuilder {
+    fn next_seq(&self) -> Seq {
+        Seq(self.events.len() as u64)
+    }
+
+    /// Adds the events of these steps in their real order, with times that begin at `start_ns`.
+    fn add<'a>(&mut self, steps: impl Iterator<Item = &'a ClientStep>, start_ns: u64) {
+        let ends = steps.flat_map(|step| [(step.invoked_ns, false, step), (step.completed_ns, true, step)]);
+        let ends = ends.sorted_by_key(|(time_ns, ..)| *time_ns).collect_vec();
+        for &(time_ns, is_completion, step) in &ends {
+            let time_ns = start_ns + (time_ns - ends[0].0);
+            let process = *self.processes.entry(step.client).or_insert_with(|| {
+                self.process_count += 1;
+                ProcessId(self.process_count - 1)
+            });
+            let event = match is_completion {
+                true => self.complete(step, process, time_ns),
+                false => Event::Invoke(Invocation {
+                    seq: self.next_seq(),
+                    time_ns,
+                    process,
+                    node: step.node,
+                    function: step.function.clone(),
+                    input: step.input.clone(),
+                }),
+            };
+            self.events.push(event);
+        }
+    }
+
+    fn complete(&mut self, step: &ClientStep, process: ProcessId, time_ns: u64) -> Event {
+        let mut end = tribunal_history::Completion::new(self.next_seq(), time_ns, process);
+        let crashed = || {
+            Completion::Info(Cause {
+                code: CauseCode::ConnectionLost,
+                text: "the node crashed".to_owned(),
+            })
+        };
+        match step.completion.clone().unwrap_or_else(crashed) {
+            Completion::Ok(reply) => {
+                end.output = reply.output;
+                end.revision = reply.revision;
+                Event::Ok(end)
+            }
+            Completion::Fail(cause) => {
+                end.cause = Some(cause);
+                Event::Fail(end)
+            }
+            Completion::Info(cause) => {
+                end.cause = Some(cause);
+                self.processes.remove(&step.client);
+                Event::Info(end)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::Ending;
+    use tribunal_history::operation::pair;
+
+    use super::*;
+
+    #[test]
+    fn clients_overlap_and_an_open_request_is_indeterminate() {
+        let step = |client, invoked_ns, completed_ns, is_done: bool| ClientStep {
+            client,
+            node: NodeId(1),
+            function: "write".to_owned(),
+            input: Value::Null,
+            completion: is_done.then(|| Completion::Ok(Default::default())),
+            invoked_ns,
+            completed_ns,
+            binding_ns: completed_ns,
+            is_read_back: false,
+        };
+        let before = [step(0, 10, 40, false), step(1, 20, 30, true)].map(Arc::new);
+        let operations = pair(&history(&before, &[step(0, 5, 6, true)])).expect("a valid history");
+
+        let summary = operations.iter().map(|one| (one.process.0, one.invoked.0, one.ending));
+        assert_eq!(
+            summary.collect_vec(),
+            [(0, 0, Ending::Info), (1, 1, Ending::Ok), (2, 5, Ending::Ok)]
+        );
+    }
+}

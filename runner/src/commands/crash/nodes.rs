@@ -1,0 +1,238 @@
+//! The nodes during one run: starts and kills them, watches them, and collects their file operations.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use tribunal_history::NodeId;
+use tribunal_world_process::cluster::RecordedCluster;
+use tribunal_world_process::disk::model::{DiskModel, FileTree, Loss};
+use tribunal_world_process::disk::{FileOperation, RecordingSettings, monotonic_ns};
+
+use super::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
+
+/// The data directory of each node.
+pub(super) type ClusterFiles = BTreeMap<NodeId, FileTree>;
+
+/// Size at which a recording ends, in bytes.
+const RECORDING_BYTES_MAX: u64 = 256 << 20;
+
+/// Size of a node's output at which it counts as a flood, in bytes.
+const LOG_BYTES_MAX: u64 = 16 << 20;
+
+/// Time for a disk to receive the stores to mapped memory. It usually takes milliseconds.
+const WRITEBACK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the disks have recorded in one run.
+#[derive(Default)]
+pub(super) struct DiskActivity {
+    pub operations: BTreeMap<NodeId, Vec<FileOperation>>,
+    /// The calls that a disk has rejected, each with the time of its first use.
+    pub rejected_calls: BTreeMap<String, u64>,
+    /// Times at which the disks had seen every store to mapped memory.
+    pub flushed_at: Vec<u64>,
+    /// The time from which on a disk's operations are missing, because there were too many.
+    pub overflowed_at: Option<u64>,
+    bytes: u64,
+}
+
+/// The nodes of one run. The tour, the clients and the watchdog share them within one task.
+pub(super) struct Nodes<'a> {
+    pub cluster: &'a RecordedCluster,
+    initial_files: &'a ClusterFiles,
+    settings: RecordingSettings,
+    /// The protocol errors of earlier runs.
+    known_errors: BTreeMap<String, u64>,
+    /// The nodes that should be running.
+    up: RefCell<BTreeSet<NodeId>>,
+    /// The nodes whose latest recording has not been collected. A kill may be interrupted before it does that.
+    recording: RefCell<BTreeSet<NodeId>>,
+    activity: RefCell<DiskActivity>,
+}
+
+impl<'a> Nodes<'a> {
+    pub fn new(cluster: &'a RecordedCluster, initial_files: &'a ClusterFiles, settings: RecordingSettings) -> Self {
+        Self {
+            cluster,
+            initial_files,
+            settings,
+            known_errors: cluster.cluster().troubles().all(),
+            up: RefCell::default(),
+            recording: RefCell::default(),
+            activity: RefCell::default(),
+        }
+    }
+
+    pub fn all(&self) -> Vec<NodeId> {
+        self.initial_files.keys().copied().collect()
+    }
+
+    /// Returns those of `nodes` to which clients connect.
+    pub fn serving(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let cluster = self.cluster.cluster();
+        nodes
+            .iter()
+            .copied()
+            .filter(|node| cluster.serves_clients(*node))
+            .collect()
+    }
+
+    pub fn is_up(&self, node: NodeId) -> bool {
+        self.up.borrow().contains(&node)
+    }
+
+    fn running(&self) -> Vec<NodeId> {
+        self.up.borrow().iter().copied().collect()
+    }
+
+    /// Puts the name of a node before a message about it, unless it is the only one.
+    pub fn about(&self, node: NodeId, message: &str) -> String {
+        match self.initial_files.len() {
+            1 => message.to_owned(),
+            _ => format!("{node}: {message}"),
+        }
+    }
+
+    /// Starts those of `nodes` that are down.
+    pub fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        for &node in nodes.iter().filter(|node| !self.is_up(**node)) {
+            // A kill can come between an operation and its record, so the files are rebuilt from the records.
+            let mut disk = DiskModel::new(self.initial_files[&node].clone(), false);
+            for operation in self.activity.borrow().operations.get(&node).into_iter().flatten() {
+                disk.apply(operation)?;
+            }
+
+            self.cluster.start(node, &disk.state(&Loss::new()), &self.settings)?;
+            self.up.borrow_mut().insert(node);
+            self.recording.borrow_mut().insert(node);
+        }
+        Ok(())
+    }
+
+    pub async fn wait_until_ready(&self, nodes: &[NodeId], patience: Duration) -> Result<(), Symptom> {
+        let began = Instant::now();
+        for &node in nodes {
+            while let Some(reason) = self.cluster.unready(node).await {
+                if began.elapsed() > patience {
+                    return Err(Symptom::timeout(
+                        "the node does not start",
+                        patience,
+                        &self.about(node, &reason),
+                    ));
+                }
+                sleep((began.elapsed() / 10).max(Duration::from_millis(3))).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates an instant at which the recording has all that a plain kill would leave.
+    pub async fn flush_all(&self) -> anyhow::Result<()> {
+        let nodes = self.running();
+        self.cluster.pause(&nodes).await?;
+        for &node in &nodes {
+            self.flush_mappings(node).await?;
+        }
+        self.activity.borrow_mut().flushed_at.push(monotonic_ns());
+        Ok(self.cluster.resume(&nodes)?)
+    }
+
+    /// Makes the kernel send a node's stores to mapped memory to its disk. Returns true if the recording has grown.
+    pub async fn flush_mappings(&self, node: NodeId) -> anyhow::Result<bool> {
+        let control = self.cluster.control(node);
+        let before = control.recorded_bytes();
+        let began = Instant::now();
+        control.request_writeback()?;
+        while control.is_writeback_pending() {
+            anyhow::ensure!(
+                began.elapsed() < WRITEBACK_TIMEOUT,
+                "the disk of {node} does not respond"
+            );
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok(control.recorded_bytes() > before)
+    }
+
+    /// Kills nodes whose machines keep running. They lose nothing: each disk outlives its program, and so receives its
+    /// stores to mapped memory.
+    pub async fn kill(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        self.up.borrow_mut().retain(|node| !nodes.contains(node));
+        self.cluster.kill(nodes).await?;
+
+        let activity = &mut *self.activity.borrow_mut();
+        for &node in nodes.iter().filter(|node| self.recording.borrow_mut().remove(node)) {
+            let control = self.cluster.control(node);
+            let mut operations = control.recorded_operations(RECORDING_BYTES_MAX)?;
+            activity.bytes += control.recorded_bytes();
+            if control.recorded_bytes() > RECORDING_BYTES_MAX {
+                let last = operations.last().map(FileOperation::time_ns);
+                activity.overflowed_at = activity.overflowed_at.into_iter().chain(last).min();
+            }
+            for (call, time_ns) in control.rejected_calls()? {
+                activity.rejected_calls.entry(call).or_insert(time_ns);
+            }
+
+            let earlier = activity.operations.entry(node).or_default();
+            if let Some((first, previous)) = operations.first_mut().zip(earlier.last()) {
+                first.follow(previous);
+            }
+            earlier.append(&mut operations);
+        }
+        Ok(())
+    }
+
+    /// Ends the run.
+    pub async fn finish(&self) -> anyhow::Result<DiskActivity> {
+        self.kill(&self.all()).await?;
+        Ok(self.activity.take())
+    }
+
+    /// Returns true if the clients should stop. Half of the limit is left for the operations that are under way.
+    pub fn is_recording_full(&self) -> bool {
+        let current = self
+            .running()
+            .into_iter()
+            .map(|node| self.cluster.control(node).recorded_bytes());
+        self.activity.borrow().bytes + current.sum::<u64>() > RECORDING_BYTES_MAX / 2
+    }
+
+    pub fn exit(&self) -> Option<Symptom> {
+        let exit = |node| Some(self.about(node, &self.cluster.exit(node)?));
+        Some(Symptom::with_message(
+            EXITS,
+            &self.running().into_iter().find_map(exit)?,
+        ))
+    }
+
+    /// Returns the first protocol error of a client in this run. Corrupt data can cause one.
+    pub fn protocol_error(&self) -> Option<Symptom> {
+        let mut errors = self.cluster.cluster().troubles().all().into_iter();
+        let (error, _) = errors.find(|(error, count)| self.known_errors.get(error) != Some(count))?;
+        Some(Symptom::new(BREAKS_PROTOCOL, &error))
+    }
+
+    pub fn flood(&self) -> Option<Symptom> {
+        let mut sizes = self.running().into_iter().flat_map(|node| {
+            [
+                (
+                    node,
+                    "the node floods its output",
+                    self.cluster.printed_bytes(node),
+                    LOG_BYTES_MAX,
+                ),
+                (
+                    node,
+                    FLOODS_DISK,
+                    self.cluster.control(node).recorded_bytes(),
+                    RECORDING_BYTES_MAX,
+                ),
+            ]
+        });
+        let (node, kind, _, limit) = sizes.find(|(.., size, limit)| size > limit)?;
+        Some(Symptom::new(
+            kind,
+            &self.about(node, &format!("more than {} MiB", limit >> 20)),
+        ))
+    }
+}

@@ -1,0 +1,336 @@
+//! Recovers from a crash state, and checks the result.
+//!
+//! A bare quorum starts first, since a third node could repair what the other two have lost. The client reads every key
+//! before it writes, since a write could do the same. Then the other nodes join, and all replicas are compared.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tribunal_checker::{convergence, durability};
+use tribunal_history::text::listed;
+use tribunal_history::{Event, NodeId, Outcome, PropertyClass};
+use tribunal_world_process::disk::RecordingSettings;
+
+use super::client::{CrashClient, generator_count};
+use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
+use super::history::{ClientStep, history};
+use super::nodes::ClusterFiles;
+use super::symptom::Symptom;
+use crate::checks::agreement::{Agreement, Members};
+use crate::checks::exercised;
+use crate::checks::replica_dumps::NodeDumps;
+use crate::config::capabilities::ReplicaComparison;
+use crate::config::{History, check};
+use crate::support::threads::lock;
+
+/// Time for replicas that may return stale data to show a write, as in an ordinary run.
+const STALENESS_MAX: Duration = Duration::from_secs(3);
+
+/// The order in which the nodes start after a crash.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) struct RestartOrder {
+    /// A bare quorum with the nodes that only support it, or all nodes. The client reads through the first.
+    pub first: Vec<NodeId>,
+    pub rest: Vec<NodeId>,
+}
+
+impl RestartOrder {
+    pub fn all_at_once(&self) -> Self {
+        Self {
+            first: [&self.first[..], &self.rest].concat(),
+            rest: Vec::new(),
+        }
+    }
+
+    /// Returns a clause such as `n2 and n3 restarted first, and then n1`.
+    pub fn describe(&self) -> String {
+        match self.rest.is_empty() {
+            true => "all nodes restarted together".to_owned(),
+            false => format!(
+                "{} restarted first, and then {}",
+                listed(&self.first),
+                listed(&self.rest)
+            ),
+        }
+    }
+}
+
+/// Everything that a recovery starts from.
+#[derive(Clone)]
+pub(super) struct Recovery {
+    pub files: ClusterFiles,
+    pub order: RestartOrder,
+    /// The operations before the crash, the keys that they used, and the number of runs that they span.
+    pub before: Vec<Arc<ClientStep>>,
+    pub keys: BTreeSet<String>,
+    pub depth: u32,
+}
+
+/// The result of checking one history.
+pub(super) enum Checked {
+    Held,
+    Violated(Symptom),
+    NoVerdict,
+}
+
+impl Executor<'_> {
+    /// Starts the nodes on a crash state, and checks what they do. Returns `None` if the test was stopped.
+    pub async fn recover(&self, recovery: &Recovery, patience: Duration) -> anyhow::Result<Option<Execution>> {
+        let settings = RecordingSettings::default();
+        let executed = self.execute(&recovery.files, settings, patience, async |session| {
+            run(session, recovery).await
+        });
+        let Some(mut execution) = executed.await? else {
+            return Ok(None);
+        };
+
+        // Wrong data is closer to the cause than a node that fails to join afterward.
+        if execution.symptom.is_none() || execution.quorum_served == Some(true) {
+            match self.check(&history(&recovery.before, &execution.steps))? {
+                Checked::Violated(symptom) => execution.symptom = Some(symptom),
+                Checked::Held => execution.is_witness = recovery.before.iter().any(|step| step.is_acknowledged_write()),
+                Checked::NoVerdict => {}
+            }
+        }
+        if execution.symptom.is_none() && !self.spec.checks.allows_stale_reads() {
+            execution.symptom = revision_regression(&recovery.before, &execution.steps);
+        }
+        if execution.symptom.is_none() {
+            execution.symptom = self.inspect_nodes().await;
+        }
+        Ok(Some(execution))
+    }
+
+    /// Applies the system file's log patterns, assertions and `integrity` command.
+    async fn inspect_nodes(&self) -> Option<Symptom> {
+        let checks = &self.spec.checks;
+        let mut results = checks.extensions.inspect_nodes(&self.dir).into_iter();
+        let failed = results.find(|one| one.outcome() == Outcome::Fail && one.property.class == PropertyClass::Safety);
+        if let Some(failed) = failed {
+            return Some(Symptom::with_message(
+                "the node reports a problem",
+                &failed.property.detail,
+            ));
+        }
+
+        let cluster = self.cluster.cluster();
+        for node in cluster.hosts().into_iter().filter(|node| cluster.serves_clients(*node)) {
+            if let Some(error) = self.cluster.check_integrity(node, checks.liveness_bound).await {
+                return Some(Symptom::with_message("the integrity check fails", &error));
+            }
+        }
+        None
+    }
+
+    /// Applies the checks of the test to a history.
+    pub fn check(&self, events: &[Event]) -> anyhow::Result<Checked> {
+        let checks = &self.spec.checks;
+        let history = History::new(events, &checks.options);
+        let mut findings = Vec::new();
+        let mut properties = Vec::new();
+        for each in &checks.history {
+            let result = check::run(&**each, &history);
+            properties.push(result.property);
+            findings.extend(result.findings);
+        }
+        if let Some(specification) = checks.specification() {
+            exercised::add_durability(specification, events, &mut properties, &mut findings);
+        }
+        if let Some(finding) = findings.into_iter().next() {
+            return Ok(Checked::Violated(Symptom::of_finding(finding)));
+        }
+
+        let with = |verdict| properties.iter().find(|property| property.verdict == verdict);
+        if let Some(property) = with(Outcome::Error) {
+            bail!("{}", property.detail);
+        }
+        if let Some(property) = with(Outcome::Unknown) {
+            lock(&self.shared.results).undecided.add(&property.detail);
+        }
+        let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
+        Ok(match failed {
+            Some(property) => Checked::Violated(Symptom::with_message("a check fails", &property.detail)),
+            None if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) => Checked::Held,
+            None => Checked::NoVerdict,
+        })
+    }
+}
+
+/// A revision can go back although every value is right, for example if the last write was a delete.
+fn revision_regression(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Option<Symptom> {
+    let writes = before.iter().filter(|step| step.is_acknowledged_write());
+    let acknowledged = writes.filter_map(|step| step.revision()).max()?;
+    let reads = after.iter().filter(|step| step.is_read_back && step.function == "read");
+    let found = reads.filter_map(ClientStep::revision).min()?;
+
+    let detail = format!("a read returned revision {found}, but {acknowledged} had been acknowledged");
+    (found < acknowledged).then(|| Symptom::new("the revision goes back", &detail))
+}
+
+async fn run(session: &Session<'_>, recovery: &Recovery) -> Result<(), Abort> {
+    let nodes = &session.nodes;
+    let order = &recovery.order;
+    let all = order.all_at_once().first;
+    let serving = nodes.serving(&all).into_iter();
+    let mut clients = serving
+        .map(|node| CrashClient::of_recovery(session, recovery.depth, node))
+        .collect_vec();
+
+    let mut keys = recovery.keys.clone();
+    let written_key = clients[0].generator.keys().into_iter().next().unwrap_or_default();
+    keys.insert(written_key.clone());
+    session.execution.borrow_mut().keys.clone_from(&keys);
+
+    nodes.start(&order.first)?;
+    let served = read_and_write(session, &mut clients[0], &order.first, &keys, &written_key).await;
+    if !order.rest.is_empty() {
+        session.execution.borrow_mut().quorum_served = Some(served.is_ok());
+    }
+
+    // Unless the store promises that any majority serves, it may wait for all of its nodes.
+    if served.is_err() && !order.rest.is_empty() && !session.executor.shared.plan.promises_failover {
+        nodes.start(&order.rest)?;
+        read_and_write(session, &mut clients[0], &all, &keys, &written_key).await?;
+    } else {
+        served?;
+    }
+
+    if all.len() > 1 {
+        nodes.start(&order.rest)?;
+        nodes.wait_until_ready(&order.rest, session.patience).await?;
+        // Clients that follow the leader would all ask the same node.
+        if session.executor.spec.system.routes_to_leader {
+            clients.truncate(1);
+        }
+        for client in clients.iter_mut().skip(1) {
+            read_all(session, client, &keys).await?;
+        }
+        compare_replicas(session).await?;
+    }
+    await_convergence(session, &mut clients, recovery, &keys).await?;
+
+    if all.len() == 1 {
+        session
+            .executor
+            .kept_client
+            .replace(clients.pop().map(|client| client.connection));
+    }
+    Ok(())
+}
+
+async fn read_and_write(
+    session: &Session<'_>,
+    client: &mut CrashClient<'_>,
+    started: &[NodeId],
+    keys: &BTreeSet<String>,
+    written_key: &str,
+) -> Result<(), Symptom> {
+    session.nodes.wait_until_ready(started, session.patience).await?;
+    read_all(session, client, keys).await?;
+    for step in lock(&session.steps.0).iter_mut() {
+        step.is_read_back = true;
+    }
+
+    if session.executor.spec.clients.workload.profile().checks_liveness {
+        client
+            .retry("writes fail", |generator| generator.write(written_key))
+            .await?;
+    }
+    Ok(())
+}
+
+async fn read_all(session: &Session<'_>, client: &mut CrashClient<'_>, keys: &BTreeSet<String>) -> Result<(), Symptom> {
+    for key in keys {
+        let began = Instant::now();
+        loop {
+            client.retry("reads fail", |generator| generator.read(key)).await?;
+            if client.generator.is_read_out(key) {
+                break;
+            }
+            if began.elapsed() > session.patience {
+                return Err(Symptom::timeout(
+                    "reads never end",
+                    session.patience,
+                    "it still returns data",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the replicas have caught up, and compares them, if the system allows that. No client may be writing.
+pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<(), Symptom> {
+    let executor = session.executor;
+    let began = Instant::now();
+    let property = if executor.spec.system.replica_comparison == ReplicaComparison::Never {
+        let dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience).await;
+        let Some(dumps) = dumps else { return Ok(()) };
+        dumps.property()
+    } else {
+        let nodes = session.nodes.all();
+        let clients = nodes
+            .iter()
+            .map(|node| executor.connect(generator_count(&executor.spec), *node));
+        let mut agreement = Agreement::default();
+        let mut members = Members::new(clients, session.patience);
+        members.rest(&executor.env, session.patience, &mut agreement).await;
+        agreement.property(nodes.len())
+    };
+
+    let kind = match property.verdict {
+        Outcome::Fail => "the replicas diverge",
+        Outcome::Unknown => "a replica does not catch up",
+        _ => return Ok(()),
+    };
+    Err(Symptom {
+        is_timeout: began.elapsed() >= session.patience,
+        ..Symptom::new(kind, &property.detail)
+    })
+}
+
+/// Reads from a store that may return stale data until it shows every write, or until it has had its time. Only reads
+/// that follow the last write can show a loss in an eventually consistent store.
+async fn await_convergence(
+    session: &Session<'_>,
+    clients: &mut [CrashClient<'_>],
+    recovery: &Recovery,
+    keys: &BTreeSet<String>,
+) -> Result<(), Symptom> {
+    let checks = &session.executor.spec.checks;
+    let Some(specification) = checks.specification().filter(|_| checks.allows_stale_reads()) else {
+        return Ok(());
+    };
+    let is_eventual = convergence::is_eventual(specification);
+    let is_behind = || {
+        let events = history(&recovery.before, &lock(&session.steps.0));
+        match is_eventual {
+            true => convergence::missing(specification, &events) > 0,
+            false => durability::check(specification, &events).is_some_and(|result| !result.findings.is_empty()),
+        }
+    };
+    if !is_eventual && (recovery.files.len() == 1 || !is_behind()) {
+        return Ok(());
+    }
+
+    let limit = if is_eventual {
+        checks.liveness_bound
+    } else {
+        STALENESS_MAX
+    };
+    let began = Instant::now();
+    loop {
+        for client in &mut *clients {
+            read_all(session, client, keys).await?;
+        }
+        if !is_behind() || began.elapsed() > limit {
+            return Ok(());
+        }
+        sleep(began.elapsed().clamp(WATCH_INTERVAL, Duration::from_secs(1))).await;
+    }
+}

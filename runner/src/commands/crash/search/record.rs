@@ -1,0 +1,207 @@
+//! Records a workload, and decides what its own failure means.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::bail;
+use itertools::Itertools as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use tribunal_history::NodeId;
+use tribunal_world_process::log_tail;
+
+use super::SearchWorker;
+use crate::commands::crash::execute::Execution;
+use crate::commands::crash::finding::CrashFinding;
+use crate::commands::crash::history::{ClientStep, history};
+use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
+use crate::commands::crash::recover::Checked;
+use crate::commands::crash::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
+use crate::commands::crash::workload::{WorkloadScript, WorkloadShape};
+use crate::support::threads::lock;
+
+/// Number of client operations after the one whose sync fails, to give the program time to build on the lost pages.
+const STEPS_AFTER_FAILED_SYNC: usize = 45;
+
+/// Number of the first syncs of each kind that are made to fail. Early syncs make for short runs.
+const FAILING_SYNCS_MAX: usize = 24;
+
+impl SearchWorker<'_> {
+    /// Runs a workload. Returns `None` if it has no states to try.
+    pub(super) async fn record(&mut self, script: &WorkloadScript) -> anyhow::Result<Option<Arc<Recording>>> {
+        let (kind, patience) = match script.failing_sync {
+            Some(_) => (CrashKind::FailedSync, self.patience()),
+            None => (CrashKind::Workload, self.executor.spec.checks.liveness_bound),
+        };
+        let Some(mut execution) = self.executor.run_workload(&self.files, script, patience).await? else {
+            return Ok(None);
+        };
+
+        // After a failed sync, a program may refuse to go on.
+        if kind == CrashKind::Workload {
+            if !self.is_usable(script, &mut execution)? {
+                return Ok(None);
+            }
+            if self.shared.plan.is_cluster {
+                self.slowest = execution.first_success_after.unwrap_or_default();
+            }
+            self.kinds.learn(execution.disks.operations.values().flatten());
+            self.executor.cluster.control(NodeId(1)).set_file_kinds(&self.kinds)?;
+
+            let largest = &mut lock(&self.shared.results).value_bytes_max;
+            *largest = self.executor.spec.padded_value_bytes().max(*largest);
+        }
+
+        let disks = self.disks_with(self.files.clone());
+        self.recording(
+            RunStart {
+                kind,
+                origin: None,
+                disks,
+            },
+            execution,
+        )
+        .map(Some)
+    }
+
+    pub(super) fn recording(&self, start: RunStart, execution: Execution) -> anyhow::Result<Arc<Recording>> {
+        Ok(Arc::new(Recording::new(
+            start,
+            execution,
+            &self.kinds,
+            self.shared.plan.file_operations_max(),
+        )?))
+    }
+
+    /// Reports what has gone wrong in a workload, and returns true if its crash states still mean something.
+    fn is_usable(&self, script: &WorkloadScript, execution: &mut Execution) -> anyhow::Result<bool> {
+        if let Some(evidence) = &execution.outside_state {
+            lock(&self.shared.results).obstacle = Some(format!(
+                "{evidence}, so no crash state can be built; make the store keep all its state in {{data}}"
+            ));
+        }
+        if execution.outside_state.is_some() || self.needs_rejected_call(execution) {
+            self.shared.stop.store(true, Ordering::SeqCst);
+            return Ok(false);
+        }
+
+        let symptom = execution.symptom.as_ref();
+        if let Some(symptom) = symptom.filter(|symptom| symptom.kind == BREAKS_PROTOCOL) {
+            bail!(symptom.clause());
+        }
+        if !execution.steps.iter().any(ClientStep::is_ok) {
+            return match script.shape == WorkloadShape::Tour && symptom.is_none() && self.shared.is_over() {
+                true => Ok(false),
+                false => Err(self.start_error(execution)),
+            };
+        }
+
+        if script.shape == WorkloadShape::Tour {
+            return self.check_tour(execution);
+        }
+        if let Some(exit) = symptom.filter(|symptom| symptom.kind == EXITS) {
+            lock(&self.shared.results).unprovoked_exit = Some(exit.clause());
+            self.shared.stop.store(true, Ordering::SeqCst);
+        }
+        Ok(true)
+    }
+
+    /// Reports a failure of the tour itself. Every later state would repeat it, so the recording ends before its step.
+    /// Returns false if the history is invalid, since its cause can be anywhere.
+    fn check_tour(&self, execution: &mut Execution) -> anyhow::Result<bool> {
+        let events = history(&execution.steps.iter().cloned().map(Arc::new).collect_vec(), &[]);
+        let symptom = match self.executor.check(&events)? {
+            Checked::Violated(symptom) => Some(symptom),
+            Checked::Held | Checked::NoVerdict => {
+                execution.symptom.clone().filter(|symptom| symptom.kind != FLOODS_DISK)
+            }
+        };
+        let Some(symptom) = symptom else { return Ok(true) };
+
+        let is_usable = symptom.finding.is_none();
+        self.add_finding(CrashFinding::of_tour(symptom, execution, events, &self.executor));
+        execution.end_ns = execution.tour.visits.last().map_or(0, |visit| visit.began_ns);
+        Ok(is_usable)
+    }
+
+    /// Returns true if a run has failed after the disk rejected a call, which is then not the store's fault. Many programs
+    /// only probe for such a call, and show that by going on without it.
+    pub(super) fn needs_rejected_call(&self, execution: &Execution) -> bool {
+        let mut results = lock(&self.shared.results);
+        let last_write = execution.steps.iter().rfind(|step| step.is_acknowledged_write());
+        let has_failed = execution.symptom.is_some() || execution.steps.iter().any(|step| step.error().is_some());
+
+        for (call, time_ns) in &execution.disks.rejected_calls {
+            if last_write.is_some_and(|step| step.invoked_ns > *time_ns) {
+                results.dispensable_calls.insert(call.clone());
+            } else if has_failed && !results.dispensable_calls.contains(call) {
+                results.obstacle = Some(format!(
+                    "the store failed after it used {call}, which the simulated disk does not support; configure it to do without"
+                ));
+                return true;
+            }
+        }
+        false
+    }
+
+    fn start_error(&self, execution: &Execution) -> anyhow::Error {
+        let what = match execution.was_ready {
+            true => "no operation succeeded",
+            false => "the system could not be started",
+        };
+        let error = execution
+            .steps
+            .iter()
+            .find_map(ClientStep::error)
+            .unwrap_or("the client did not connect");
+        let mut reason = execution
+            .symptom
+            .as_ref()
+            .map_or(error.trim_end_matches('.').to_owned(), Symptom::clause);
+        if reason.starts_with(FLOODS_DISK) {
+            reason += "; if it preallocates files, set `setup = \"true\"` to leave its first start out";
+        }
+
+        let named = self.files.keys().find(|node| reason.contains(&format!("{node}: ")));
+        let log = self.executor.cluster.log(named.copied().unwrap_or(NodeId(1)));
+        anyhow::anyhow!("{what}: {reason}; see {}:\n{}", log.display(), log_tail(&log, 12))
+    }
+
+    /// Returns runs that repeat a sequence and fail one of its syncs. Each kind of file gets a turn before any gets a second.
+    pub(super) fn failing_syncs(&mut self, recording: &Recording, script: &WorkloadScript) -> Vec<WorkloadScript> {
+        if script.shape == WorkloadShape::Tour {
+            return Vec::new();
+        }
+
+        let mut by_kind: BTreeMap<String, Vec<WorkloadScript>> = BTreeMap::new();
+        recording.for_each_position(|position, _, model| {
+            let next = recording.operations.get(position);
+            let Some((_, sync)) = next.filter(|(_, next)| next.is_sync() && model.is_dirty(next.path())) else {
+                return;
+            };
+            let kind = sync.kind();
+            let scripts = by_kind.entry(kind.clone()).or_default();
+            if scripts.len() < FAILING_SYNCS_MAX {
+                // The disk counts from its mount, which includes the syncs of the workload's setup.
+                let earlier = recording.operations[..position]
+                    .iter()
+                    .filter(|(_, one)| one.is_sync() && one.kind() == kind)
+                    .count();
+                let steps = recording.steps.partition_point(|step| step.invoked_ns < sync.time_ns());
+                scripts.push(WorkloadScript {
+                    shape: WorkloadShape::Sequence(steps + STEPS_AFTER_FAILED_SYNC),
+                    failing_sync: Some((kind, earlier)),
+                    ..script.clone()
+                });
+            }
+        });
+
+        let mut turns = Vec::new();
+        for scripts in by_kind.values() {
+            turns.extend(scripts.sample(self.rng, FAILING_SYNCS_MAX).cloned().enumerate());
+        }
+        turns.shuffle(self.rng);
+        turns.sort_by_key(|(turn, _)| std::cmp::Reverse(*turn));
+        turns.into_iter().map(|(_, script)| script).collect()
+    }
+}

@@ -1,0 +1,90 @@
+//! The ways in which a store fails a crash test.
+
+use std::time::Duration;
+
+use itertools::Itertools as _;
+use tribunal_history::Finding;
+
+use crate::verdict::headline;
+
+pub(super) const EXITS: &str = "the node exits";
+pub(super) const FLOODS_DISK: &str = "the node floods its disk";
+pub(super) const BREAKS_PROTOCOL: &str = "the client does not follow the protocol";
+
+/// Number of words of a message that tell it from others.
+const SIGNATURE_WORDS: usize = 24;
+
+/// The way in which a run of the nodes failed.
+#[derive(Clone, Debug)]
+pub(super) struct Symptom {
+    /// A few words that are the same for similar failures.
+    pub kind: String,
+    pub detail: String,
+    /// The stable part of the store's or a check's own message, if there is one.
+    pub signature: String,
+    /// True if the nodes may only have been slow.
+    pub is_timeout: bool,
+    /// The finding of a check of the history.
+    pub finding: Option<Box<Finding>>,
+}
+
+impl Symptom {
+    pub fn new(kind: &str, detail: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            detail: detail.to_owned(),
+            signature: String::new(),
+            is_timeout: false,
+            finding: None,
+        }
+    }
+
+    /// Creates a symptom whose message names its cause, so that different messages make different findings.
+    pub fn with_message(kind: &str, message: &str) -> Self {
+        // Numbers, IDs, paths and quoted data differ between the failures of one cause.
+        let words = message
+            .split([' ', ',', ':', '"', '(', ')'])
+            .map(|word| word.trim_end_matches('.'));
+        let stable = words.filter(|word| word.len() > 2 && word.chars().all(|c| c.is_ascii_alphabetic() || c == '.'));
+        Self {
+            signature: stable.take(SIGNATURE_WORDS).join(" "),
+            ..Self::new(kind, message)
+        }
+    }
+
+    pub fn timeout(kind: &str, patience: Duration, last_error: &str) -> Self {
+        let detail = format!("waited {:.0} s; {last_error}", patience.as_secs_f64());
+        Self {
+            is_timeout: true,
+            ..Self::new(kind, &detail)
+        }
+    }
+
+    pub fn of_finding(finding: Finding) -> Self {
+        let mut symptom = Self::new(finding.class.title(), &headline::of_finding(&finding));
+        symptom.finding = Some(Box::new(finding));
+        symptom
+    }
+
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.signature == other.signature
+    }
+
+    /// Returns a clause that starts in lower case.
+    pub fn clause(&self) -> String {
+        format!("{} ({})", self.kind, self.detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_differ_by_their_words_but_not_by_their_numbers() {
+        let exit = |message| Symptom::with_message(EXITS, message);
+        let first = exit("n1: exit code 1: cannot open /runs/a/1.snap at index 17");
+        assert!(first.is_like(&exit("n3: exit code 1: cannot open /runs/b/f.snap at index 2a")));
+        assert!(!first.is_like(&exit("n1: exit code 1: bad checksum at index 17")));
+    }
+}

@@ -1,0 +1,310 @@
+//! The tour: a recorded run that takes a store through its recovery paths while clients write.
+//!
+//! Most bugs in the recovery of replicated stores need a node that is catching up, installing a snapshot or compacting.
+//! Random faults seldom get there, so the tour does it on purpose. It is the same for every store: it only kills, isolates,
+//! counts acknowledged writes, and runs the system's maintenance commands. Each step begins and ends with all nodes up.
+
+mod load;
+mod steps;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tokio::time::sleep;
+use tribunal_history::text::listed;
+use tribunal_history::{Fault, NodeId};
+use tribunal_nemesis::Target as _;
+use tribunal_world_process::ClusterTarget;
+use tribunal_world_process::disk::monotonic_ns;
+
+use self::load::{Load, Pace};
+pub(super) use self::steps::TourStep;
+use super::client::CrashClient;
+use super::execute::{Abort, Session, WATCH_INTERVAL};
+use super::plan::Roles;
+use super::recover::compare_replicas;
+use super::workload::WorkloadScript;
+use crate::checks::coverage::may_be_a_log;
+use crate::support::threads::lock;
+
+/// Longest wait for a write while nodes are away. It covers a leader lease of 30 s, as Patroni has.
+const STALL_MAX: Duration = Duration::from_secs(35);
+
+/// The same wait once the store has turned out to need all of its nodes.
+const STALL_MIN: Duration = Duration::from_secs(2);
+
+/// The course of one tour.
+#[derive(Default)]
+pub(super) struct TourLog {
+    pub visits: Vec<Visit>,
+    /// What the tour has done to the nodes, and when.
+    pub actions: Vec<(u64, String)>,
+}
+
+/// One step of one tour.
+pub(super) struct Visit {
+    pub step: TourStep,
+    /// The node that falls behind, or gets the command.
+    pub node: NodeId,
+    pub began_ns: u64,
+    /// `None` until the step has ended. An error says why it had no effect.
+    pub effect: Option<Result<(), Miss>>,
+}
+
+/// The reason why a step had no visible effect, with the remedy if there is one.
+#[derive(Clone, Debug)]
+pub(super) struct Miss(pub String);
+
+impl TourLog {
+    pub fn visit_at(&self, time_ns: u64) -> Option<&Visit> {
+        self.visits.iter().rfind(|visit| visit.began_ns <= time_ns)
+    }
+}
+
+/// What all tours of a test have achieved with one step.
+#[derive(Default)]
+pub(super) struct StepCoverage {
+    pub begun: u64,
+    pub ended: u64,
+    pub effective: u64,
+    pub miss: Option<Miss>,
+    pub states_tried: u64,
+}
+
+/// Runs a tour. `first_client` has performed the workload's setup.
+pub(super) async fn run<'a>(
+    session: &'a Session<'a>,
+    first_client: CrashClient<'a>,
+    script: &WorkloadScript,
+) -> Result<(), Abort> {
+    let mut rng = ChaCha8Rng::seed_from_u64(script.seed);
+    let load = Load::default();
+    let roles = session.executor.roles();
+
+    let homes = (0..session.executor.spec.clients.count)
+        .zip(roles.replicas.iter().copied().cycle())
+        .collect_vec();
+    let mut first_client = Some(first_client);
+    let clients = join_all(homes.iter().map(|&(number, node)| {
+        let client = first_client
+            .take()
+            .unwrap_or_else(|| CrashClient::of_workload(session, number, node));
+        load.drive(session, client, node, rng.random())
+    }));
+
+    let mut tour = Tour {
+        session,
+        load: &load,
+        target: session.nodes.cluster.cluster().target(),
+        nodes_with_clients: homes.iter().map(|(_, node)| *node).collect(),
+        roles,
+        time: script.time,
+        rng,
+    };
+    tokio::select! {
+        ended = tour.visit_steps() => ended,
+        _ = clients => Ok(()),
+    }
+}
+
+struct Tour<'a> {
+    session: &'a Session<'a>,
+    load: &'a Load,
+    target: ClusterTarget,
+    roles: Roles,
+    nodes_with_clients: BTreeSet<NodeId>,
+    time: Duration,
+    rng: ChaCha8Rng,
+}
+
+impl Tour<'_> {
+    async fn visit_steps(&mut self) -> Result<(), Abort> {
+        let began = Instant::now();
+        let shared = self.session.executor.shared;
+        let mut steps = self.steps();
+        steps.shuffle(&mut self.rng);
+        for step in &steps {
+            lock(&shared.results).tour.entry(step.name()).or_default();
+        }
+
+        if !self.visit(TourStep::Steady).await? {
+            return Ok(());
+        }
+        if let Some(evidence) = self.outside_state().filter(|_| shared.plan.is_cluster) {
+            self.session.execution.borrow_mut().outside_state = Some(evidence);
+            return Ok(());
+        }
+
+        while let Some(step) = self.take_rarest(&mut steps) {
+            if !self.visit(step).await? {
+                return Ok(());
+            }
+            if began.elapsed() > self.time {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the step that has been begun least often, so that short tours complement each other.
+    fn take_rarest(&self, steps: &mut Vec<TourStep>) -> Option<TourStep> {
+        let coverage = &mut lock(&self.session.executor.shared.results).tour;
+        let rarest = steps
+            .iter()
+            .position_min_by_key(|step| coverage.get(&step.name()).map(|one| (one.ended, one.begun)))?;
+        let step = steps.remove(rarest);
+        coverage.entry(step.name()).or_default().begun += 1;
+        Some(step)
+    }
+
+    /// Performs a step, and returns true if the tour can go on.
+    async fn visit(&mut self, step: TourStep) -> Result<bool, Abort> {
+        let cast = self.cast().await;
+        self.session.execution.borrow_mut().tour.visits.push(Visit {
+            step: step.clone(),
+            node: cast.late,
+            began_ns: monotonic_ns(),
+            effect: None,
+        });
+
+        let effect = self.perform(&step, &cast).await?;
+        let serves = self.wait_until_all_serve().await?;
+        if self.session.executor.shared.is_over() {
+            return Ok(false);
+        }
+        if serves && self.roles.replicas.len() > 1 && self.rest().await {
+            compare_replicas(self.session).await?;
+        }
+
+        if let Some(visit) = self.session.execution.borrow_mut().tour.visits.last_mut() {
+            let stuck = || Err(Miss("not all nodes served afterward, so the tour ended".to_owned()));
+            visit.effect = Some(if serves { effect } else { stuck() });
+        }
+        Ok(serves)
+    }
+
+    /// Files outside the data directories would keep their newest contents in every crash state.
+    fn outside_state(&self) -> Option<String> {
+        let cluster = self.session.nodes.cluster.cluster();
+        if let Some(path) = cluster.files_outside_data().iter().find(|path| !may_be_a_log(path)) {
+            return Some(format!("a node writes to {}", path.display()));
+        }
+        let empty = cluster.nodes_without_files();
+        (empty.len() == cluster.hosts().len()).then(|| "no node created a file in {data}".to_owned())
+    }
+
+    fn note(&self, action: String) {
+        self.session
+            .execution
+            .borrow_mut()
+            .tour
+            .actions
+            .push((monotonic_ns(), action));
+    }
+
+    /// Waits for a condition, and returns false if the time or the test is over first.
+    async fn wait(&self, limit: Duration, condition: impl Fn() -> bool) -> bool {
+        let began = Instant::now();
+        while !condition() {
+            if began.elapsed() > limit || self.session.executor.shared.is_over() {
+                return false;
+            }
+            sleep(WATCH_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Lets the clients write until `count` writes are acknowledged, or for half of the tour's time. Returns false if the
+    /// store stops acknowledging them for `stall`.
+    async fn write_unless_stalled(&self, count: u64, stall: Duration) -> Result<bool, Abort> {
+        let writes = &self.load.acknowledged_writes;
+        let goal = writes.get() + count;
+        self.load.pace.set(Pace::FastUntil(goal));
+
+        // Responses that were on their way do not show that the store still works.
+        let certain = writes.get() + u64::from(self.load.in_flight.get()) + 1;
+        let began = Instant::now();
+        while writes.get() < certain || writes.get() < goal && began.elapsed() < self.time / 2 {
+            let before = writes.get();
+            if self.session.nodes.is_recording_full() || !self.wait(stall, || writes.get() > before).await {
+                return Ok(false);
+            }
+        }
+
+        self.load.pace.set(Pace::Slow);
+        if !self.session.executor.shared.plan.fails_power {
+            self.session.nodes.flush_all().await?;
+        }
+        Ok(true)
+    }
+
+    async fn write(&self, count: u64) -> Result<bool, Abort> {
+        self.write_unless_stalled(count, self.session.patience).await
+    }
+
+    /// Like [`Tour::write`], while some nodes are away.
+    async fn write_without_some(&self, count: u64) -> Result<bool, Abort> {
+        let results = &self.session.executor.shared.results;
+        let stall = match lock(results).writes_without_some.never_succeeds() {
+            true => STALL_MIN,
+            false => self.session.patience.min(STALL_MAX),
+        };
+        let has_written = self.write_unless_stalled(count, stall).await?;
+        lock(results).writes_without_some.add(has_written);
+        Ok(has_written)
+    }
+
+    /// Stops the clients, and returns true once they have their responses.
+    async fn rest(&self) -> bool {
+        self.load.pace.set(Pace::Rest);
+        self.wait(self.session.patience, || self.load.in_flight.get() == 0)
+            .await
+    }
+
+    async fn wait_until_all_serve(&self) -> Result<bool, Abort> {
+        let nodes = &self.session.nodes;
+        let patience = self.session.patience;
+        self.load.pace.set(Pace::Slow);
+        self.load.avoided.set(None);
+        self.load.awaited.replace(self.nodes_with_clients.clone());
+        Ok(self.wait(patience, || self.load.awaited.borrow().is_empty()).await
+            && nodes.wait_until_ready(&nodes.all(), patience).await.is_ok()
+            && self.write(10).await?)
+    }
+
+    async fn kill(&self, nodes: &[NodeId]) -> Result<(), Abort> {
+        self.session.nodes.kill(nodes).await?;
+        if !nodes.is_empty() {
+            self.note(format!("the tour kills {}", listed(nodes)));
+        }
+        Ok(())
+    }
+
+    fn restart(&self, nodes: &[NodeId]) -> Result<(), Abort> {
+        if !nodes.is_empty() {
+            self.note(format!("the tour restarts {}", listed(nodes)));
+        }
+        Ok(self.session.nodes.start(nodes)?)
+    }
+
+    async fn start_fault(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
+        self.session.faults.borrow_mut().push((fault.clone(), nodes.to_vec()));
+        let started = self.target.start(fault, nodes).await;
+        started.map_err(|error| Miss(error.to_string()))
+    }
+
+    /// Undoes the fault that was started last.
+    async fn stop_fault(&mut self) -> Result<(), Abort> {
+        let last = self.session.faults.borrow().last().cloned();
+        if let Some((fault, nodes)) = last {
+            self.target.stop(&fault, &nodes).await.map_err(anyhow::Error::new)?;
+            self.session.faults.borrow_mut().pop();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,321 @@
+//! The steps of the tour.
+
+use std::time::{Duration, Instant};
+
+use itertools::Itertools as _;
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+use tokio::time::sleep;
+use tribunal_history::text::listed;
+use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
+use tribunal_nemesis::{Effect, Target as _, fault_name};
+
+use super::load::Pace;
+use super::{Miss, Tour};
+use crate::commands::crash::execute::{Abort, WATCH_INTERVAL};
+use crate::commands::crash::plan::{KILL, is_listed};
+
+/// The numbers of writes that a node misses. Stores commonly keep some hundred entries in memory for a late follower.
+const SHORT_LAG: u64 = 20;
+const LONG_LAG: u64 = 700;
+
+/// Time for a store to react: to notice that it has no quorum, or to finish work in the background.
+const REACTION_TIME: Duration = Duration::from_millis(700);
+
+const ISOLATE: Fault = Fault::Isolate {
+    select: Select::All,
+    direction: Direction::Both,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::commands::crash) enum TourStep {
+    Steady,
+    Lag { is_long: bool, is_partition: bool },
+    LateQuorum,
+    LateLeader,
+    DeposedLeader,
+    Maintenance { command: Fault, is_under_load: bool },
+}
+
+impl TourStep {
+    pub fn name(&self) -> String {
+        match self {
+            Self::Steady => "steady writes".to_owned(),
+            Self::Lag { is_long, is_partition } => format!(
+                "{} catch-up after a {}",
+                if *is_long { "long" } else { "short" },
+                if *is_partition { "partition" } else { "restart" }
+            ),
+            Self::LateQuorum => "the quorum needs a late node".to_owned(),
+            Self::LateLeader => "a late node leads".to_owned(),
+            Self::DeposedLeader => "a deposed leader returns".to_owned(),
+            Self::Maintenance { command, is_under_load } => {
+                format!(
+                    "{} {}",
+                    fault_name(command),
+                    if *is_under_load { "under load" } else { "at rest" }
+                )
+            }
+        }
+    }
+
+    pub fn is_long_lag(&self) -> bool {
+        matches!(self, Self::Lag { is_long: true, .. })
+    }
+}
+
+/// The parts that the replicas play in a step.
+pub(super) struct Cast {
+    /// The leader, or any replica if none is known.
+    leader: NodeId,
+    knows_leader: bool,
+    /// The follower that falls behind; on a single node, that node.
+    pub late: NodeId,
+    /// All replicas but the late one, with the leader last.
+    peers: Vec<NodeId>,
+}
+
+/// The result of a step that the store has survived.
+type StepResult = Result<Result<(), Miss>, Abort>;
+
+fn require(condition: bool, otherwise: &str) -> Result<(), Miss> {
+    condition.then_some(()).ok_or_else(|| Miss(otherwise.to_owned()))
+}
+
+const NO_WRITES: &str = "the store acknowledged no write while a node was away";
+const NO_LEADER: &str = "no leader is known; if the store has one, add `leader` to the system file";
+
+impl Tour<'_> {
+    /// Returns the steps for this system, apart from the first.
+    pub(super) fn steps(&self) -> Vec<TourStep> {
+        let mut steps = Vec::new();
+        if self.roles.replicas.len() > 1 {
+            for (is_long, is_partition) in [false, true].into_iter().cartesian_product([false, true]) {
+                steps.push(TourStep::Lag { is_long, is_partition });
+            }
+            steps.extend([TourStep::LateQuorum, TourStep::LateLeader, TourStep::DeposedLeader]);
+        }
+        for (command, is_under_load) in self.maintenance_commands().into_iter().cartesian_product([false, true]) {
+            steps.push(TourStep::Maintenance { command, is_under_load });
+        }
+        steps
+    }
+
+    fn maintenance_commands(&self) -> Vec<Fault> {
+        let spec = &self.session.executor.spec;
+        let abilities = self.target.abilities();
+
+        // Other workloads read old revisions, and compact by themselves.
+        let may_compact = ["register", "append"].contains(&spec.clients.workload.name());
+        let compact = may_compact.then_some(Fault::Compact {
+            select: Select::All,
+            keep: 0,
+        });
+        let built_in = compact.into_iter().chain([Fault::Snapshot { select: Select::All }]);
+
+        let names = spec.checks.extensions.search.maintenance.iter();
+        let names = names.filter(|name| {
+            spec.nemesis
+                .registered
+                .get(name)
+                .is_ok_and(|fault| fault.during().is_none())
+        });
+        built_in
+            .filter(|command| abilities.contains(&command.kind()))
+            .chain(names.map(|name| Fault::Recorded { name: name.clone() }))
+            .collect()
+    }
+
+    pub(super) async fn cast(&mut self) -> Cast {
+        let leader = self.target.leader().await;
+        let mut replicas = self.roles.replicas.clone();
+        replicas.shuffle(&mut self.rng);
+        replicas.sort_by_key(|node| Some(*node) == leader);
+        Cast {
+            leader: replicas[replicas.len() - 1],
+            knows_leader: leader.is_some(),
+            late: replicas[0],
+            peers: replicas[1..].to_vec(),
+        }
+    }
+
+    /// Returns true if the system promises to survive this fault on this node.
+    fn allows(&self, fault: &Fault, node: NodeId, cast: &Cast) -> bool {
+        let spec = &self.session.executor.spec;
+        let mut exclusions = spec
+            .nemesis
+            .exclusions
+            .iter()
+            .filter(|exclusion| exclusion.applies_to(fault));
+        let is_excluded = exclusions.any(|one| one.node() == Some(node) || one.is_leader() && node == cast.leader);
+        let is_possible = fault.kind() != FaultKind::Isolate
+            || is_listed(spec, FaultKind::Isolate) && self.target.abilities().contains(&FaultKind::Isolate);
+        is_possible && !is_excluded && self.target.may_hit(fault, node)
+    }
+
+    pub(super) async fn perform(&mut self, step: &TourStep, cast: &Cast) -> StepResult {
+        let may_kill = self.roles.replicas.iter().all(|node| self.allows(&KILL, *node, cast));
+        let is_allowed = match step {
+            TourStep::Steady | TourStep::Maintenance { .. } => true,
+            TourStep::Lag { is_partition, .. } => may_kill && (!is_partition || self.allows(&ISOLATE, cast.late, cast)),
+            TourStep::LateQuorum | TourStep::LateLeader => may_kill,
+            TourStep::DeposedLeader => self.allows(&ISOLATE, cast.leader, cast),
+        };
+        if !is_allowed {
+            return Ok(require(false, "skipped, because the system file rules out its faults"));
+        }
+
+        match step {
+            TourStep::Steady => Ok(require(self.write(2 * SHORT_LAG).await?, "no write was acknowledged")),
+            TourStep::Lag { is_long, is_partition } => self.lag(cast, *is_long, *is_partition).await,
+            TourStep::LateQuorum => self.depend_on_late_node(cast, false).await,
+            TourStep::LateLeader => self.depend_on_late_node(cast, true).await,
+            TourStep::DeposedLeader => self.depose_leader(cast).await,
+            TourStep::Maintenance { command, is_under_load } => self.maintain(cast, command, *is_under_load).await,
+        }
+    }
+
+    async fn isolate(&mut self, node: NodeId) -> Result<(), Miss> {
+        self.note(format!("the tour isolates {node}"));
+        self.start_fault(&ISOLATE, &[node]).await
+    }
+
+    async fn heal(&mut self, node: NodeId) -> Result<(), Abort> {
+        self.note(format!("the tour reconnects {node}"));
+        self.stop_fault().await
+    }
+
+    async fn lag(&mut self, cast: &Cast, is_long: bool, is_partition: bool) -> StepResult {
+        self.load.avoided.set(Some(cast.late));
+        let left = match is_partition {
+            true => self.isolate(cast.late).await,
+            false => Ok(self.kill(&[cast.late]).await?),
+        };
+        let has_written = self
+            .write_without_some(if is_long { LONG_LAG } else { SHORT_LAG })
+            .await?;
+
+        if is_long && has_written {
+            // Maintenance may drop the entries that the node needs. Its own steps report whether it works.
+            for command in self.maintenance_commands() {
+                if self.rng.random_bool(0.5) {
+                    let _ = self.run_command(cast, &command, &cast.peers).await?;
+                }
+            }
+            // A restart drops those that are only cached, so that far fewer writes force a snapshot.
+            self.kill(&cast.peers).await?;
+            self.restart(&cast.peers)?;
+            self.write_without_some(SHORT_LAG).await?;
+        }
+
+        match is_partition {
+            true => self.heal(cast.late).await?,
+            false => self.restart(&[cast.late])?,
+        }
+        Ok(left.and(require(has_written, NO_WRITES)))
+    }
+
+    /// Lets a node fall behind, and takes away so many others that nothing commits without it. If the rest of that quorum
+    /// then leaves, it is the only node with the newest writes, and so has to lead.
+    async fn depend_on_late_node(&mut self, cast: &Cast, makes_it_lead: bool) -> StepResult {
+        let (leaving, staying) = cast.peers.split_at(self.roles.replicas.len() - self.roles.quorum());
+        self.kill(&[cast.late]).await?;
+        let mut effect = require(self.write_without_some(SHORT_LAG).await?, NO_WRITES);
+        if effect.is_err() {
+            self.restart(&[cast.late])?;
+            return Ok(effect);
+        }
+
+        self.kill(leaving).await?;
+        if makes_it_lead {
+            sleep(2 * REACTION_TIME).await;
+        } else {
+            // The node then catches up in a term that the absent ones have never seen.
+            self.kill(staying).await?;
+            self.restart(staying)?;
+        }
+        self.restart(&[cast.late])?;
+        effect = require(
+            self.write_without_some(SHORT_LAG).await?,
+            "the quorum with the late node did not serve",
+        );
+        if !makes_it_lead || effect.is_err() {
+            self.restart(leaving)?;
+            return Ok(effect);
+        }
+
+        let replaced = &staying[staying.len() - leaving.len()..];
+        self.kill(replaced).await?;
+        self.restart(leaving)?;
+        let leads = self.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(cast.late);
+        self.restart(replaced)?;
+        Ok(require(cast.knows_leader, NO_LEADER).and(require(leads, "the late node did not become the leader")))
+    }
+
+    /// Isolates the leader while its clients write, which leaves it with entries that its successor overwrites.
+    async fn depose_leader(&mut self, cast: &Cast) -> StepResult {
+        self.load
+            .pace
+            .set(Pace::FastUntil(self.load.acknowledged_writes.get() + 5 * SHORT_LAG));
+        sleep(2 * WATCH_INTERVAL).await;
+        let isolated = self.isolate(cast.leader).await;
+        sleep(REACTION_TIME).await;
+
+        self.load.avoided.set(Some(cast.leader));
+        let has_written = self.write_without_some(SHORT_LAG).await?;
+        let is_deposed = has_written && self.target.leader().await != Some(cast.leader);
+        self.heal(cast.leader).await?;
+        Ok(isolated
+            .and(require(cast.knows_leader, NO_LEADER))
+            .and(require(is_deposed, "no other node took over")))
+    }
+
+    async fn maintain(&mut self, cast: &Cast, command: &Fault, is_under_load: bool) -> StepResult {
+        self.write(SHORT_LAG).await?;
+        if is_under_load {
+            self.load
+                .pace
+                .set(Pace::FastUntil(self.load.acknowledged_writes.get() + 10 * SHORT_LAG));
+            sleep(3 * WATCH_INTERVAL).await;
+        } else {
+            self.rest().await;
+            sleep(REACTION_TIME / 2).await;
+        }
+
+        let effect = self.run_command(cast, command, &[cast.late]).await?;
+        sleep(REACTION_TIME).await;
+        Ok(effect)
+    }
+
+    /// Runs a maintenance command on the leader if it asks for that, and otherwise on `nodes`.
+    async fn run_command(&mut self, cast: &Cast, command: &Fault, nodes: &[NodeId]) -> StepResult {
+        let name = fault_name(command);
+        let definition = self.session.executor.spec.nemesis.registered.get(name).ok();
+        let target = definition
+            .filter(|_| command.kind() == FaultKind::Recorded)
+            .map(|fault| fault.target().select(cast.late));
+        let mut nodes = match target {
+            Some(Select::Leader { .. }) => vec![cast.leader],
+            _ => nodes.to_vec(),
+        };
+        nodes.retain(|node| self.allows(command, *node, cast));
+        if nodes.is_empty() {
+            return Ok(require(
+                false,
+                "skipped, because the system file rules it out on this node",
+            ));
+        }
+
+        self.note(format!("the tour runs {name} on {}", listed(&nodes)));
+        let mut effect = self.start_fault(command, &nodes).await;
+        let began = Instant::now();
+        while effect.is_ok()
+            && let Effect::NotYet(reason) = self.target.effect(command, &nodes).await
+        {
+            effect = require(began.elapsed() < self.session.patience / 3, &reason);
+            sleep((began.elapsed() / 10).max(WATCH_INTERVAL)).await;
+        }
+        self.stop_fault().await?;
+        Ok(effect)
+    }
+}

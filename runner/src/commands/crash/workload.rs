@@ -1,0 +1,117 @@
+//! The run that a crash test records: one client that works without pauses, or several during a tour.
+
+use std::time::{Duration, Instant};
+
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+use tokio::time::sleep;
+use tribunal_history::NodeId;
+use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
+
+use super::client::CrashClient;
+use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
+use super::nodes::ClusterFiles;
+use super::tour;
+
+/// Number of failed operations in a row that end a sequence.
+const FAILURES_MAX: u32 = 4;
+
+#[derive(Clone, Debug)]
+pub(super) struct WorkloadScript {
+    pub seed: u64,
+    pub shape: WorkloadShape,
+    /// The time after which no further operation or step of the tour begins.
+    pub time: Duration,
+    pub failing_sync: Option<(String, usize)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WorkloadShape {
+    /// One client performs this many operations. Such a run can be repeated with a sync that fails.
+    Sequence(usize),
+    Tour,
+}
+
+impl Executor<'_> {
+    pub async fn run_workload(
+        &self,
+        files: &ClusterFiles,
+        script: &WorkloadScript,
+        patience: Duration,
+    ) -> anyhow::Result<Option<Execution>> {
+        // A client that has lost its connection would fail the first operation.
+        self.kept_client.take();
+
+        let settings = RecordingSettings {
+            is_paced: true,
+            failing_sync: script.failing_sync.clone(),
+        };
+        self.execute(files, settings, patience, async |session| run(session, script).await)
+            .await
+    }
+}
+
+async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort> {
+    let nodes = &session.nodes;
+    let all = nodes.all();
+    let limit = match script.failing_sync {
+        Some(_) => session.patience,
+        None => nodes.cluster.start_timeout(),
+    };
+    nodes.start(&all)?;
+    nodes.wait_until_ready(&all, limit).await?;
+    session.execution.borrow_mut().was_ready = true;
+
+    let node = nodes.serving(&all).first().copied().unwrap_or(NodeId(1));
+    let mut client = CrashClient::of_workload(session, 0, node);
+    for op in client.generator.setup() {
+        client.retry("the workload's setup fails", |_| op.clone()).await?;
+        session.execution.borrow_mut().setup_end_ns = monotonic_ns();
+    }
+
+    match script.shape {
+        WorkloadShape::Sequence(operations) => run_sequence(session, client, script, operations).await,
+        WorkloadShape::Tour => tour::run(session, client, script).await,
+    }
+}
+
+async fn run_sequence(
+    session: &Session<'_>,
+    mut client: CrashClient<'_>,
+    script: &WorkloadScript,
+    operations: usize,
+) -> Result<(), Abort> {
+    let mut rng = ChaCha8Rng::seed_from_u64(script.seed);
+    let ready = Instant::now();
+    let mut began: Option<Instant> = None;
+    let mut failures = 0;
+    let mut has_mappings = false;
+
+    for number in 0..operations {
+        let is_late = began.is_some_and(|began| began.elapsed() > script.time);
+        if client.generator.is_exhausted() || failures == FAILURES_MAX || is_late || session.nodes.is_recording_full() {
+            break;
+        }
+        let op = client.generator.next(&mut rng);
+        session
+            .execution
+            .borrow_mut()
+            .keys
+            .extend(client.generator.touched(&op));
+        let is_ok = client.perform(&op).await.is_ok();
+
+        // A node that accepts connections may not serve yet.
+        if !is_ok && began.is_none() && script.failing_sync.is_none() && ready.elapsed() < session.patience {
+            sleep((ready.elapsed() / 2).max(WATCH_INTERVAL)).await;
+            continue;
+        }
+        began.get_or_insert_with(Instant::now);
+        failures = if is_ok { 0 } else { failures + 1 };
+
+        // Most programs have no stores to mapped memory, and asking for them takes longer than an operation.
+        if has_mappings || number < 4 || number % 32 == 0 {
+            has_mappings |= session.nodes.flush_mappings(NodeId(1)).await?;
+        }
+    }
+    Ok(())
+}
