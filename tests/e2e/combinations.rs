@@ -41,6 +41,7 @@ fn cause_of_rejection(line: &str, system: &TestSystem, host: Host) -> Option<&'s
         ("crash-test", Host::Compose) => Some("run the image with `image` in [node]"),
         ("crash-test", Host::Ssh) => Some("its nodes run on SSH hosts"),
         ("crash-test", Host::Running) => Some("its nodes are already running"),
+        ("crash-test", _) if system.min_count() > 3 => Some("`min_count`"),
         ("crash-test", _) if line.contains("--nodes") => {
             let is_embedded = system.is_file() && !system.has_key(&["node"]) && !system.has_key(&["role"]);
             is_embedded.then_some("an embedded engine")

@@ -33,6 +33,12 @@ impl TestSystem {
         self.get(path).is_some()
     }
 
+    pub fn min_count(&self) -> i64 {
+        self.get(&["node", "min_count"])
+            .and_then(Value::as_integer)
+            .unwrap_or(1)
+    }
+
     pub fn has_etcd_api(&self) -> bool {
         !self.is_file() || self.get(&["client", "api"]).and_then(Value::as_str) == Some("etcd")
     }

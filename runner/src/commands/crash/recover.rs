@@ -203,14 +203,16 @@ async fn run(session: &Session<'_>, recovery: &Recovery) -> Result<(), Abort> {
     if all.len() > 1 {
         nodes.start(&order.rest)?;
         nodes.wait_until_ready(&order.rest, session.patience).await?;
-        // Clients that follow the leader would all ask the same node.
+
+        // Without a comparison, only reads show what the other nodes have. Clients that follow the leader cannot ask them.
         if session.executor.spec.system.routes_to_leader {
             clients.truncate(1);
         }
-        for client in clients.iter_mut().skip(1) {
-            read_all(session, client, &keys).await?;
+        if !compare_replicas(session).await? {
+            for client in clients.iter_mut().skip(1) {
+                read_all(session, client, &keys).await?;
+            }
         }
-        compare_replicas(session).await?;
     }
     await_convergence(session, &mut clients, recovery, &keys).await?;
 
@@ -264,13 +266,14 @@ async fn read_all(session: &Session<'_>, client: &mut CrashClient<'_>, keys: &BT
     Ok(())
 }
 
-/// Waits until the replicas have caught up, and compares them, if the system allows that. No client may be writing.
-pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<(), Symptom> {
+/// Waits until the replicas have caught up, and compares them. Returns false if the system offers no way to do that.
+/// No client may be writing.
+pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<bool, Symptom> {
     let executor = session.executor;
     let began = Instant::now();
     let property = if executor.spec.system.replica_comparison == ReplicaComparison::Never {
         let dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience).await;
-        let Some(dumps) = dumps else { return Ok(()) };
+        let Some(dumps) = dumps else { return Ok(false) };
         dumps.property()
     } else {
         let nodes = session.nodes.all();
@@ -286,7 +289,7 @@ pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<(), Sympto
     let kind = match property.verdict {
         Outcome::Fail => "the replicas diverge",
         Outcome::Unknown => "a replica does not catch up",
-        _ => return Ok(()),
+        verdict => return Ok(verdict == Outcome::Pass),
     };
     Err(Symptom {
         is_timeout: began.elapsed() >= session.patience,

@@ -89,7 +89,7 @@ impl SearchWorker<'_> {
             None => return self.report_intermittent(failed).await,
         }
 
-        let deadline = Instant::now() + REDUCTION_TIME.max(self.slowest * 4);
+        let deadline = Instant::now() + REDUCTION_TIME.max(self.slowest * 2);
         failed = self.narrow_to_one_node(failed, deadline).await?;
 
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
@@ -105,7 +105,9 @@ impl SearchWorker<'_> {
 
         if !self.is_known(&failed) {
             failed = self.crash_earlier(failed, deadline).await?;
-            self.try_other_quorum(&mut failed).await?;
+            if !self.shared.is_over() {
+                self.try_other_quorum(&mut failed).await?;
+            }
             self.add_finding(CrashFinding::of_state(failed, &self.executor));
         }
         Ok(())

@@ -28,7 +28,6 @@ use super::client::CrashClient;
 use super::execute::{Abort, Session, WATCH_INTERVAL};
 use super::plan::Roles;
 use super::recover::compare_replicas;
-use super::workload::WorkloadScript;
 use crate::checks::coverage::may_be_a_log;
 use crate::support::threads::lock;
 
@@ -80,9 +79,10 @@ pub(super) struct StepCoverage {
 pub(super) async fn run<'a>(
     session: &'a Session<'a>,
     first_client: CrashClient<'a>,
-    script: &WorkloadScript,
+    seed: u64,
+    time: Duration,
 ) -> Result<(), Abort> {
-    let mut rng = ChaCha8Rng::seed_from_u64(script.seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let load = Load::default();
     let roles = session.executor.roles();
 
@@ -103,7 +103,7 @@ pub(super) async fn run<'a>(
         target: session.nodes.cluster.cluster().target(),
         nodes_with_clients: homes.iter().map(|(_, node)| *node).collect(),
         roles,
-        time: script.time,
+        time,
         rng,
     };
     tokio::select! {
