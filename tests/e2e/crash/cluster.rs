@@ -128,6 +128,31 @@ fn store_that_needs_all_nodes_passes() {
     assert!(output.contains("recovery by a bare quorum"), "{output}");
 }
 
+/// Only n1 of this toy has data, so one of its quorums never serves.
+#[test]
+#[ignore = "full tier: a pass needs a whole tour"]
+fn plain_kill_keeps_stores_to_mapped_memory() {
+    let Some(dir) = store("") else { return };
+    tribunal(dir.path(), 0, "init toy --lang python");
+    let mapping = "os.ftruncate(log, 1 << 20); memory = __import__('mmap').mmap(os.open(path, os.O_RDWR), 0); memory.seek(len(intact))";
+    replace_in(&dir, "toy/server.py", "os.ftruncate(log, len(intact))", mapping);
+    replace_in(&dir, "toy/server.py", "os.write(log, ", "memory.write(");
+    replace_in(&dir, "toy/server.py", "        os.fsync(log)\n", "");
+    replace_in(
+        &dir,
+        "toy/store.toml",
+        "[node]",
+        "search.tolerates.power_failures = false\ntimeouts.recovery = '6s'\n[node]",
+    );
+
+    pass(&dir, "toy/store.toml");
+    tribunal(
+        dir.path(),
+        1,
+        "crash-test --system toy/store.toml --nodes 3 --filesystem ext4 --fail-fast",
+    );
+}
+
 #[test]
 fn excluded_kills_and_state_outside_the_data_directory_exit_3() {
     let Some(dir) = store("nemesis.exclude = ['kill:all']") else {

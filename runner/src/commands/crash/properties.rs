@@ -88,10 +88,7 @@ fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Pr
 fn tour_steps(results: &SearchResults) -> impl Iterator<Item = Property> {
     results.tour.iter().map(|(name, step)| {
         let states = plural(step.states_tried, "state");
-        let reason = step
-            .miss
-            .as_ref()
-            .map_or("it had no turn; raise --time-limit", |miss| &miss.0);
+        let reason = step.miss.as_ref().map_or("no tour has finished it", |miss| &miss.0);
         let effective = Assessment::unrefuted(
             step.effective,
             |count| {

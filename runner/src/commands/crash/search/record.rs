@@ -17,6 +17,7 @@ use crate::commands::crash::history::{ClientStep, history};
 use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
 use crate::commands::crash::recover::Checked;
 use crate::commands::crash::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
+use crate::commands::crash::tour::Miss;
 use crate::commands::crash::workload::{WorkloadScript, WorkloadShape};
 use crate::support::threads::lock;
 
@@ -117,6 +118,14 @@ impl SearchWorker<'_> {
             }
         };
         let Some(symptom) = symptom else { return Ok(true) };
+
+        // Otherwise every later tour would begin with this step, and get no further.
+        if let Some(visit) = execution.tour.visits.last().filter(|visit| visit.effect.is_none()) {
+            let mut results = lock(&self.shared.results);
+            let coverage = results.tour.entry(visit.step.name()).or_default();
+            coverage.ended += 1;
+            coverage.miss = Some(Miss("the store failed during it".to_owned()));
+        }
 
         let is_usable = symptom.finding.is_none();
         self.add_finding(CrashFinding::of_tour(symptom, execution, events, &self.executor));
