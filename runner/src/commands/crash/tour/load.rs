@@ -9,6 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 use tribunal_history::NodeId;
 
+use crate::checks::availability::is_write;
 use crate::commands::crash::client::CrashClient;
 use crate::commands::crash::execute::{Session, WATCH_INTERVAL};
 
@@ -75,7 +76,7 @@ impl Load {
             if is_ok {
                 self.awaited.borrow_mut().remove(&node);
                 self.acknowledged_writes
-                    .update(|count| count + u64::from(client.generator.is_write(&op)));
+                    .update(|count| count + u64::from(is_write(op.function, &op.input)));
             }
         }
     }
