@@ -118,6 +118,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/commands/search/",
     "runner/src/commands/shrink/processes.rs",
     "runner/src/commands/sweep/",
+    "runner/src/support/job_limit.rs",
     "runner/src/support/threads.rs",
     "runner/src/config/model/process.rs",
     "runner/src/support/user_program.rs",

@@ -90,10 +90,10 @@ enum Verb {
     ///
     /// The verdict is the last line of the output.
     Run(Box<run::RunCommand>),
-    /// Test a cluster, a node or a library against simulated power failures
+    /// Test a cluster, a node or a library against power failures
     ///
-    /// Records the file operations of a short run, and builds the states that a disk may hold after a power failure at
-    /// each of them. It starts the program on each state, reads everything back, and checks the history.
+    /// Records a short run, and builds the states that a power failure may leave. It restarts the store on each, reads
+    /// everything back, and checks the history.
     CrashTest(Box<crash_test::CrashTestArgs>),
     /// Look for bugs with short random tests until the time is up
     ///

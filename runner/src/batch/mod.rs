@@ -14,6 +14,9 @@ pub(crate) mod resume;
 pub mod summary;
 mod totals;
 
+
+
+#[cfg(feature = "bundled")]
 pub(crate) use self::executor::{Batch, Ended, TestSource};
 pub use self::executor::{StopRule, in_turn};
 pub use self::totals::Totals;

@@ -7,9 +7,13 @@ use std::time::Duration;
 use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
 use tribunal_checker::raft::Judged;
+#[cfg(feature = "bundled")]
+use tribunal_history::Outcome;
 use tribunal_history::text::listed;
-use tribunal_history::{Event, NodeId, Outcome, Phase, Property, Value};
-use tribunal_reports::{grouped, plural};
+use tribunal_history::{Event, NodeId, Phase, Property, Value};
+use tribunal_reports::grouped;
+#[cfg(feature = "bundled")]
+use tribunal_reports::plural;
 use tribunal_workload::{NodeProgress, NodeReads};
 #[cfg(feature = "bundled")]
 use tribunal_world_simulation::Audited;

@@ -11,11 +11,9 @@ pub(crate) mod nemesis;
 pub(crate) mod planted;
 mod registry;
 pub(crate) mod resolve;
-#[cfg(feature = "bundled")]
 pub(crate) mod search_table;
 pub mod settings;
 pub(crate) mod spec;
-#[cfg(feature = "bundled")]
 pub(crate) mod variation;
 
 pub use self::check::{Check, CheckResult, History};

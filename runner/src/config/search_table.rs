@@ -5,6 +5,7 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+#[cfg(feature = "bundled")]
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::Accepted;
 use tribunal_history::names::UnknownName;
@@ -24,6 +25,7 @@ pub(crate) enum Assumption {
     ClockFaults,
 }
 
+#[cfg(feature = "bundled")]
 impl Assumption {
     /// Returns what a test with this fault assumes, apart from its disk.
     pub fn of(kind: FaultKind) -> Option<Self> {
@@ -59,7 +61,7 @@ pub(crate) struct Document {
     options: BTreeMap<String, toml::Value>,
 }
 
-/// What `tribunal search` may do with this system.
+/// What `tribunal search` and `tribunal crash-test` may do with this system.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct WrittenTable {

@@ -52,7 +52,7 @@ impl<T: Target> RegistryTarget<T> {
             triggers,
             nodes: nodes.map(|node| (node.id(), node)).collect(),
             seed: spec.seed,
-            maintenance: spec.checks.extensions.maintenance.clone(),
+            maintenance: spec.checks.extensions.search.maintenance.clone(),
             turns: BTreeMap::new(),
             active: Vec::new(),
         }

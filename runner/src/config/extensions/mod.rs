@@ -47,12 +47,9 @@ pub(crate) struct Extensions {
     /// Messages of the assertions that a run must exercise.
     required_assertions: Vec<String>,
     pub nemesis: NemesisTables,
-    #[cfg(feature = "bundled")]
     pub search: crate::config::search_table::SearchTable,
     /// The faults that the file defines under its own names.
     pub faults: BTreeMap<String, NamedFault>,
-    /// The names of those that `[search]` lists as maintenance.
-    pub maintenance: Vec<String>,
     /// All keys of the file, for warnings about those without an effect.
     pub keys: FileKeys,
 }
@@ -159,11 +156,7 @@ impl Extensions {
         let mut extensions =
             extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
         extensions.nemesis = NemesisTables::parse(&file.path, text, custom_faults)?;
-        #[cfg(feature = "bundled")]
-        {
-            extensions.search = crate::config::search_table::SearchTable::parse(&file.path, text, custom_faults)?;
-            extensions.maintenance.clone_from(&extensions.search.maintenance);
-        }
+        extensions.search = crate::config::search_table::SearchTable::parse(&file.path, text, custom_faults)?;
         Ok(extensions)
     }
 

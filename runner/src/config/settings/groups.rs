@@ -68,11 +68,11 @@ flag_group! {
     /// The settings of `tribunal crash-test`.
     CrashTestFlags(RunConfig { crash_test: true, name: "crash-test".to_owned(), ..RunConfig::default() }) {
         system: "System to test: a system file, or a name from `tribunal list systems`",
-        nodes: "Number of nodes; several are recorded on a tour of their recovery paths, and crash together [default: 1]",
-        workload: "What the clients do; see `tribunal list workloads` [default: register, or one that suits the system file]",
+        nodes: "Number of nodes, which crash together [default: 1]",
+        workload,
         time_limit: "How long to try crash states [default: 30s, or 2m for several nodes; longer if a pass needs it]",
         concurrency: "Number of clients during a tour [default: 4 for one server, 2n for several]",
-        exclude: "Targets that the store does not promise to survive, or `none` to override the system file",
+        exclude,
         etcd_flag,
         filesystem,
         torn_sectors,

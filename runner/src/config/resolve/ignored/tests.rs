@@ -74,7 +74,7 @@ const ALWAYS_APPLIED_CAMPAIGN_KEYS: &[(&str, &str)] = &[
 /// with a system from [`system_file`], or with `etcd`.
 const FLAG_CASES: &str = "
     --rate=5 | etcd --crash-test | etcd
-    --op-timeout=2s | etcd --crash-test | etcd
+    --op-timeout=2s | etcd --crash-test --nodes=1 | etcd --crash-test --nodes=3
     --min-ok=5 | etcd --crash-test | etcd
     --max-outage=5s | etcd --crash-test | etcd
     --overlap=2 | etcd --crash-test | etcd
