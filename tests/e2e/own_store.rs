@@ -197,7 +197,7 @@ fn doctor_names_each_planted_mistake() {
             ".get(said, 11)",
             "a definite error, but took effect",
         ),
-        ("server.py", "if os.path.exists(path)", "if False", "is missing on n1"),
+        ("server.py", "file.read()", "b''", "is missing on n1"),
         ("server.py", "values[key] == rest[0]", "True", "must return error 22"),
     ]);
 }
@@ -310,10 +310,11 @@ fn a_store_must_notice_damaged_files_and_may_refuse_them() {
             "f\"{key} {value}\\n\"",
             "f\"{key} {value} {zlib.crc32(f'{key} {value}'.encode())}\\n\"",
         ),
+        ("intact = re.findall(", "intact = file.read()  # "),
         (
-            "            values = dict(line.split() for line in lines if line.endswith(\"\\n\"))\n",
-            "            for line in lines:\n                key, value, sum = line.split()\n                \
-             assert int(sum) == zlib.crc32(f'{key} {value}'.encode()), \"damaged\"\n                values[key] = value\n",
+            "    values = dict(line.split() for line in intact.decode().splitlines())\n",
+            "    for line in intact.decode().splitlines():\n        key, value, sum = line.split()\n        \
+             assert int(sum) == zlib.crc32(f'{key} {value}'.encode()), \"damaged\"\n        values[key] = value\n",
         ),
     ] {
         change(folder.path(), "server.py", from, to);

@@ -83,7 +83,7 @@ if name == "n1":
     values = dict(line.split() for line in intact.decode().splitlines())
     os.ftruncate(log, len(intact))
     # Neither a new file nor what a killed process wrote is durable yet.
-    os.fsync(log)
+    os.fdatasync(log)
     os.fsync(os.open(data, os.O_RDONLY))
     threading.Thread(target=Server(address(peer), Node).serve_forever, daemon=True).start()
 Server(address(client), Node).serve_forever()
