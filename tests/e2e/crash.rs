@@ -17,7 +17,7 @@ use crate::support;
 
 /// Each store, with words from the finding of its bug.
 const STORES: [(&str, &str); 17] = [
-    ("dsync-header", "write to db (offset 8"),
+    ("dsync-header", "No sync of db"),
     ("ignored-sync-error", "A sync of log failed"),
     ("rename-without-sync", "write to new"),
     ("dir-after-rename", "No sync of the data directory"),

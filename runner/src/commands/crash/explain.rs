@@ -47,6 +47,13 @@ pub(super) fn explanation(failed: &FailedState) -> String {
     sentences.push(crash_sentence(subject, state));
     sentences.push(missing_sync(state));
     sentences.extend(split_write(state));
+    if !state.loss.is_empty()
+        && recording
+            .last_operation(state.node, state.position)
+            .is_some_and(FileOperation::is_range_sync)
+    {
+        sentences.push("The last sync belonged to a write with O_DSYNC, and protected only its pages.".to_owned());
+    }
 
     if recording.is_cluster() {
         sentences.push(format!("Afterward, {}.", state.order.describe()));

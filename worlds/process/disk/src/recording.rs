@@ -212,6 +212,11 @@ impl FileOperation {
         matches!(self.action, Action::Sync(_))
     }
 
+    /// Returns true for the sync that belongs to a write with `O_SYNC` or `O_DSYNC`.
+    pub fn is_range_sync(&self) -> bool {
+        matches!(self.action, Action::Sync(SyncScope::Range(_)))
+    }
+
     /// Returns true for a sync that failed.
     pub fn is_failed_sync(&self) -> bool {
         matches!(self.action, Action::FailedSync)
