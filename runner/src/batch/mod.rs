@@ -14,8 +14,6 @@ pub(crate) mod resume;
 pub mod summary;
 mod totals;
 
-
-
 #[cfg(feature = "bundled")]
 pub(crate) use self::executor::{Batch, Ended, TestSource};
 pub use self::executor::{StopRule, in_turn};
