@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 use tribunal_history::{NodeId, ProcessId, Value};
 use tribunal_workload::drive::perform_once;
@@ -65,6 +66,14 @@ impl<'a> CrashClient<'a> {
                 .unwrap_or_else(|| executor.connect(number, node)),
             generator: spec.generator(settings, ClientIndex { index, count }),
         }
+    }
+
+    /// Draws the workload's next operation, and notes its keys for the recoveries to read.
+    pub fn next_operation(&mut self, rng: &mut ChaCha8Rng) -> Op {
+        let op = self.generator.next(rng);
+        let keys = &mut self.session.execution.borrow_mut().keys;
+        keys.extend(self.generator.touched(&op));
+        op
     }
 
     /// Performs operations until one succeeds. `kind` is the symptom if none does.

@@ -99,12 +99,7 @@ async fn run_sequence(
         if client.generator.is_exhausted() || failures == FAILURES_MAX || is_late || session.nodes.is_recording_full() {
             break;
         }
-        let op = client.generator.next(&mut rng);
-        session
-            .execution
-            .borrow_mut()
-            .keys
-            .extend(client.generator.touched(&op));
+        let op = client.next_operation(&mut rng);
         let is_ok = client.perform(&op).await.is_ok();
 
         // A node that accepts connections may not serve yet.

@@ -350,8 +350,12 @@ impl DiskState {
         let sets_time = new.modified.is_some() && new.size.is_none();
         if self.log.is_some() && (sets_time || new.mode.or(new.user).or(new.group).is_some()) {
             let FileAttr { perm, uid, gid, .. } = self.attributes(number)?;
-            let (mode, user, group) = (perm.into(), uid, gid);
-            self.record_on(number, Action::SetAttributes(Attributes { mode, user, group }), &[]);
+            let attributes = Attributes {
+                mode: perm.into(),
+                user: uid,
+                group: gid,
+            };
+            self.record_on(number, Action::SetAttributes(attributes), &[]);
         }
         self.attributes(number)
     }

@@ -1,7 +1,7 @@
 //! Sends the values of registers as long text, for clients that declare `value_bytes`.
 //!
 //! The history keeps the plain numbers. The text depends only on its number, so a compare-and-set still works, and a value
-//! that comes back with any byte changed is one that nobody wrote.
+//! that comes back with any byte changed is one that no client wrote.
 
 use serde_json::Value;
 use tribunal_maelstrom::{Body, excerpt};

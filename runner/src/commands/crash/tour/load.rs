@@ -61,12 +61,7 @@ impl Load {
                 continue;
             }
 
-            let op = client.generator.next(&mut rng);
-            session
-                .execution
-                .borrow_mut()
-                .keys
-                .extend(client.generator.touched(&op));
+            let op = client.next_operation(&mut rng);
             self.in_flight.update(|count| count + 1);
             let is_ok = client.perform(&op).await.is_ok();
             self.in_flight.update(|count| count - 1);

@@ -105,7 +105,7 @@ impl Tour<'_> {
         let spec = &self.session.executor.spec;
         let abilities = self.target.abilities();
 
-        // Other workloads read old revisions, and compact by themselves.
+        // Other workloads read old revisions, and send their own compactions.
         let may_compact = ["register", "append"].contains(&spec.clients.workload.name());
         let compact = may_compact.then_some(Fault::Compact {
             select: Select::All,

@@ -33,7 +33,7 @@ pub(crate) struct ClientTable {
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
-    /// True if any majority of the nodes elects a leader by itself, as in Raft. A crash test then requires each bare quorum
+    /// True if any majority of the nodes elects a leader automatically, as in Raft. A crash test then requires each bare quorum
     /// to serve. With `route = "leader"`, a run also requires the followers to take over. Default: false.
     #[serde(default)]
     pub failover: bool,
