@@ -5,6 +5,7 @@
 //! could well have: most do no harm until a fault occurs at the right moment.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::str::FromStr;
 
 use tribunal_history::named_enum;
@@ -237,6 +238,31 @@ named_enum! {
     }
 }
 
+named_enum! {
+    /// A planted defect that stops progress under load, but never returns a wrong result. It is separate from
+    /// [`Defect`], which cannot gain variants.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum TimingDefect: &'static str {
+        /// An append is sent in one call with a fixed timeout, and then again from its start. If it takes longer to
+        /// transmit, it never succeeds. Acts in `consensus::network`.
+        FixedAppendDeadline = "fixed-append-deadline" =>
+            "an append has a fixed deadline, so a large entry stops all writes on a slow link",
+    }
+}
+
+impl TimingDefect {
+    /// Returns the defect with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|defect| defect.name() == name)
+    }
+
+    /// Describes the defect in one sentence.
+    pub fn summary(self) -> &'static str {
+        self.details()
+    }
+}
+
 /// The planted defects of a node.
 pub type Defects = BTreeSet<Defect>;
 
@@ -314,8 +340,18 @@ impl Defect {
 
 /// The error for an unknown defect name.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{}", UnknownName::new("defect", .0, Defect::ALL.map(Defect::name)).listed_as("defects"))]
 pub struct UnknownDefect(String);
+
+impl fmt::Display for UnknownDefect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(defect) = TimingDefect::named(&self.0) {
+            return write!(f, "only `tribunal simulate` can plant the defect {defect}");
+        }
+        let names = Defect::ALL.map(Defect::name).into_iter();
+        let names = names.chain(TimingDefect::ALL.map(TimingDefect::name));
+        UnknownName::new("defect", &self.0, names).listed_as("defects").fmt(f)
+    }
+}
 
 impl FromStr for Defect {
     type Err = UnknownDefect;

@@ -186,7 +186,7 @@ impl<E: Env> Node<E> {
             // Until it is admitted, it asks every member again, because they may have received data since.
             let is_met = |other: &u64| introduction.has_begun && results.confirmed_by.contains(other);
             let unmet: Vec<u64> = others.iter().copied().filter(|other| !is_met(other)).collect();
-            let answers = handshake_with_all(self.env(), &unmet, introduction, election / 2).await;
+            let answers = handshake_with_all(self.env(), &unmet, introduction, election).await;
             results.present.clear();
             for (other, answer) in answers {
                 match answer {

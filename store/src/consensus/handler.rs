@@ -1,36 +1,39 @@
 //! The handler of calls from other members.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
+use openraft_rt::Mutex as _;
 use tribunal_env::{Clock as _, Env};
 use tribunal_history::{MemberId, Term};
 
+use super::assembly::Assembled;
 use super::lease;
 use super::machine::{as_snapshot, log_digest_of};
 use super::node::Node;
 use super::types::Types;
 use super::wire::{
-    self, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest, InstallRequest, InstallResponse,
-    MemberDetails, MemberStatus, ProposeResponse, SnapshotChunk,
+    self, AppendPiece, AppendPieceResponse, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest,
+    InstallRequest, InstallResponse, MemberDetails, MemberStatus, ProposeResponse, SnapshotChunk,
 };
 use crate::auth::Caller;
 use crate::defect::Defect;
 use crate::points;
 use crate::service::{Code, Consensus as _, Context};
-use crate::wal::snapshot::ContentId;
+use crate::wal::snapshot::{ContentId, SnapshotReceiver, StoredSnapshot};
 use crate::wal::{Position, WalError};
 
 /// Calls whose responses are promises, or rest on promises. A member that has not begun makes none.
-const RAFT_METHODS: [&str; 6] = [
+const RAFT_METHODS: [&str; 7] = [
     wire::APPEND,
+    wire::APPEND_PIECE,
     wire::VOTE,
     wire::PRE_VOTE,
     wire::PIECE,
     wire::INSTALL,
     wire::TRANSFER,
 ];
+
+type InstallResult<E> = Result<InstallResponse<SnapshotResponse<Types<E>>>, HandlerError>;
 
 /// Answers the calls of other members; every transport delivers to it.
 #[derive(Clone)]
@@ -73,27 +76,22 @@ impl<E: Env> PeerHandler<E> {
 
     async fn dispatch(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
         let raft = self.node.raft();
-        let failed = |error: &dyn std::fmt::Display| HandlerError::Failed(error.to_string());
         if RAFT_METHODS.contains(&method) && !self.node.has_begun() {
             let why = format!("{} waits until it is known to be new", self.node.id());
             return Err(HandlerError::Refused(why));
         }
         match method {
-            wire::APPEND => {
-                let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
-                    wire::decode_both(method, &body).map_err(HandlerError::Refused)?;
-                let entries = request.entries.iter().map(|entry| entry.log_id);
-                // openraft assumes that committed entries never conflict, so check that before it sees the request.
-                let agreed = self.node.check_committed_entries(
-                    Term(request.vote.leader_id.term),
-                    request.prev_log_id.into_iter().chain(entries),
-                );
-                agreed.map_err(HandlerError::Refused)?;
-                if let Some(before) = before {
-                    self.node.check_log_prefix(before).map_err(HandlerError::Refused)?;
-                }
-                let answer = raft.append_entries(request).await.map_err(|e| failed(&e))?;
-                Ok(wire::encode(&answer))
+            wire::APPEND => self.append(&body, false).await,
+            wire::APPEND_PIECE => {
+                let piece: AppendPiece = read(method, &body)?;
+                let assembled = self.node.inner.assembly.add(&piece);
+                let response = match assembled.map_err(HandlerError::Refused)? {
+                    Assembled::Partial(received) => AppendPieceResponse::Received(received),
+                    Assembled::Complete(body) => {
+                        AppendPieceResponse::Executed(Box::pin(self.append(&body, true)).await?)
+                    }
+                };
+                Ok(wire::encode(&response))
             }
             wire::VOTE => {
                 let request: VoteRequest<Types<E>> = read(method, &body)?;
@@ -131,9 +129,10 @@ impl<E: Env> PeerHandler<E> {
                 let within_ms: u64 = read(method, &body)?;
                 Ok(wire::encode(&self.node.read_index_for_peer(within_ms).await))
             }
+            wire::LOG_END => Ok(wire::encode(&self.node.inner.log.next_index())),
             wire::LEASE => {
                 let question: lease::LeaseQuery = read(method, &body)?;
-                let deadline = self.node.now() + self.node.inner.settings.election;
+                let deadline = self.node.deadline(Context::default());
                 Ok(wire::encode(
                     &Box::pin(self.node.handle_lease_query(question, deadline)).await,
                 ))
@@ -179,83 +178,110 @@ impl<E: Env> PeerHandler<E> {
         }
     }
 
-    /// Adds a piece to the snapshot that is being received. A piece of another snapshot replaces it.
+    async fn append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
+        let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
+            wire::decode_both(wire::APPEND, body).map_err(HandlerError::Refused)?;
+        if !is_assembled && !request.entries.is_empty() {
+            self.node.inner.assembly.release_complete();
+        }
+
+        // openraft assumes that committed entries never conflict, so check that before it sees the request.
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let agreed = self.node.check_committed_entries(
+            Term(request.vote.leader_id.term),
+            request.prev_log_id.into_iter().chain(entries),
+        );
+        agreed.map_err(HandlerError::Refused)?;
+        if let Some(before) = before {
+            self.node.check_log_prefix(before).map_err(HandlerError::Refused)?;
+        }
+
+        let response = self.node.raft().append_entries(request).await;
+        Ok(wire::encode(&response.map_err(|e| failed(&e))?))
+    }
+
+    /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
+    /// another snapshot replaces it.
     async fn receive(&self, piece: SnapshotChunk) -> Result<u64, WalError> {
         let snapshots = self.node.snapshots();
-        let slot = self.node.incoming();
-        // Taken out meanwhile, so that two concurrent pieces do not mix: the second one finds nothing to add to.
-        let taken = lock(slot).take();
-        let mut incoming = match taken {
-            Some((content, incoming)) if content == piece.content => incoming,
-            other => {
-                if let Some((_, incoming)) = other {
-                    snapshots.discard(incoming.name()).await?;
+        // Held during the write, so that a repeated piece waits for a slow disk instead of starting over.
+        let mut slot = self.node.inner.incoming.lock().await;
+        let mut incoming = match slot.take_if(|(content, _)| *content == piece.content) {
+            Some((_, incoming)) => incoming,
+            None if piece.offset > 0 => return Ok(0),
+            None => {
+                if let Some((_, other)) = slot.take() {
+                    snapshots.discard(other.name()).await?;
                 }
                 tracing::info!("receiving a snapshot from the leader");
                 snapshots.receive().await?
             }
         };
-        // Chunks may be duplicated or reordered. The response tells the leader where to continue.
-        let is_next = piece.offset == incoming.length();
-        if is_next {
-            incoming.write(piece.bytes).await?;
-        }
-        let came = incoming.length();
-        let other = lock(slot).replace((piece.content, incoming));
-        if let Some((_, incoming)) = other {
+
+        // Pieces may be duplicated or reordered.
+        if piece.offset == incoming.length()
+            && let Err(error) = incoming.write(piece.bytes).await
+        {
+            tracing::error!(%error, "cannot save the leader's snapshot");
             snapshots.discard(incoming.name()).await?;
+            return Err(error);
         }
-        Ok(came)
+        let received = incoming.length();
+        *slot = Some((piece.content, incoming));
+        Ok(received)
     }
 
     /// Checks the received snapshot and passes it to consensus. Until consensus has kept it, only a temporary file has
     /// changed.
-    async fn install(
-        &self,
-        request: InstallRequest,
-    ) -> Result<InstallResponse<SnapshotResponse<Types<E>>>, HandlerError> {
-        let failed = |error: &dyn std::fmt::Display| HandlerError::Failed(error.to_string());
+    async fn install(&self, request: InstallRequest) -> InstallResult<E> {
         let snapshots = self.node.snapshots();
-        let taken = lock(self.node.incoming()).take();
-        let Some((content, incoming)) = taken else {
+        // Held to the end, so that a repeated request waits for the installation.
+        let mut slot = self.node.inner.incoming.lock().await;
+        let Some((_, incoming)) = slot.take_if(|(content, _)| *content == request.content) else {
             if self.node.has(Defect::StaleSnapshotInstalled) {
                 self.install_again(request.content).await.map_err(|e| failed(&e))?;
             }
-            return Ok(InstallResponse::Missing);
+            // If it is installed already, consensus declines it, and the leader need not send it again.
+            return match snapshots.current().filter(|current| current.id() == request.content) {
+                Some(current) => self.offer(&request, current).await,
+                None => Ok(InstallResponse::Missing),
+            };
         };
+
         let name = incoming.name().to_owned();
-        let is_whole = content == request.content && incoming.length() == request.length;
-        let stored = match is_whole.then_some(incoming) {
-            None => None,
-            Some(incoming) => match incoming.finish().await {
-                Ok(stored) if stored.id() == content => Some(stored),
-                Ok(_) | Err(WalError::Corrupt { .. } | WalError::Version { .. }) => None,
-                Err(error) => return Err(failed(&error)),
-            },
-        };
-        if let Some(stored) = &stored {
-            let log_digest = log_digest_of(stored).map_err(|e| failed(&e))?;
-            self.node.check_log_digest(&log_digest).map_err(HandlerError::Refused)?;
-        }
-        let snapshot = stored.map(as_snapshot).transpose().map_err(|e| failed(&e))?;
-        let answer = match snapshot {
-            None => InstallResponse::Missing,
-            Some(snapshot) => {
-                let agreed = self
-                    .node
-                    .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
-                agreed.map_err(HandlerError::Refused)?;
-                if self.node.has(Defect::StaleSnapshotInstalled) {
-                    let late = self.node.inner.machine.install_late(&snapshot).await;
-                    late.map_err(|e| failed(&e))?;
-                }
-                let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
-                InstallResponse::Answered(installed.map_err(|e| failed(&e))?)
-            }
-        };
+        let response = self.verify_and_offer(&request, incoming).await;
         // Consensus may have declined the snapshot. If it was kept, it has another name.
         snapshots.discard(&name).await.map_err(|e| failed(&e))?;
-        Ok(answer)
+        response
+    }
+
+    async fn verify_and_offer(&self, request: &InstallRequest, incoming: SnapshotReceiver<E>) -> InstallResult<E> {
+        if incoming.length() != request.length {
+            return Ok(InstallResponse::Missing);
+        }
+        match incoming.finish().await {
+            Ok(stored) if stored.id() == request.content => self.offer(request, stored).await,
+            Ok(_) | Err(WalError::Corrupt { .. } | WalError::Version { .. }) => Ok(InstallResponse::Missing),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
+    async fn offer(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult<E> {
+        let log_digest = log_digest_of(&stored).map_err(|e| failed(&e))?;
+        self.node.check_log_digest(&log_digest).map_err(HandlerError::Refused)?;
+        let snapshot = as_snapshot(stored).map_err(|e| failed(&e))?;
+        let agreed = self
+            .node
+            .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
+        agreed.map_err(HandlerError::Refused)?;
+
+        if self.node.has(Defect::StaleSnapshotInstalled) {
+            let late = self.node.inner.machine.install_late(&snapshot).await;
+            late.map_err(|e| failed(&e))?;
+        }
+        let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
+        Ok(InstallResponse::Answered(installed.map_err(|e| failed(&e))?))
     }
 
     /// Planted defect `stale-snapshot-installed`: a repeated request installs the snapshot again.
@@ -301,8 +327,8 @@ pub(super) fn unknown_method(method: &str) -> String {
     format!("there is no method {method:?}")
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn failed(error: &dyn std::fmt::Display) -> HandlerError {
+    HandlerError::Failed(error.to_string())
 }
 
 fn read<T: serde::de::DeserializeOwned>(method: &str, body: &[u8]) -> Result<T, HandlerError> {

@@ -14,10 +14,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use openraft::ServerState;
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use serde::{Deserialize, Serialize};
-use tribunal_env::{Env, Transport as _};
+use tribunal_env::Env;
 use tribunal_proto::etcdserverpb::LeaseRevokeRequest;
 use tribunal_proto::peer::{Command, CommandReply, command, command_reply};
 
@@ -30,6 +31,9 @@ use crate::service::{ApiError, Consensus as _, Context};
 
 /// Interval at which the leader looks for deadlines that have passed.
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// Number of revocations that are proposed together, and so share their syncs. A client's write waits behind them.
+const REVOCATIONS_MAX: usize = 1_000;
 
 /// The lease deadlines that a leader keeps.
 #[derive(Debug, Default)]
@@ -84,10 +88,8 @@ impl<E: Env> Node<E> {
             let answer = match leader {
                 Some(leader) if leader == self.id() => self.handle_lease_query(question, deadline).await,
                 Some(leader) => {
-                    let within = deadline.saturating_sub(self.now()).min(self.inner.settings.election);
-                    let transport = self.env().transport();
                     let body = wire::encode(&question);
-                    match transport.call(leader, wire::LEASE, body, within).await {
+                    match self.ask_leader(leader, wire::LEASE, body, deadline).await {
                         Ok(bytes) => wire::decode(wire::LEASE, &bytes).unwrap_or(LeaseResponse::Later),
                         Err(_) => LeaseResponse::Later,
                     }
@@ -108,7 +110,7 @@ impl<E: Env> Node<E> {
     pub(super) async fn handle_lease_query(&self, question: LeaseQuery, deadline: Duration) -> LeaseResponse {
         let received = self.now();
         let context = Context {
-            deadline: Some(deadline.min(received + self.inner.settings.election)),
+            deadline: Some(deadline),
             forwarded: true,
             ..Context::default()
         };
@@ -156,25 +158,27 @@ impl<E: Env> Node<E> {
                 }
                 continue;
             };
-            for id in self.expired_leases(term) {
-                let command = Command {
-                    operation: 0,
-                    request: Some(command::Request::LeaseRevoke(LeaseRevokeRequest { id })),
-                    caller: Caller::Member.number(),
-                };
-                let within = self.inner.settings.election;
-                let context = Context {
-                    deadline: Some(self.now() + within),
-                    forwarded: true,
-                    ..Context::default()
-                };
-                // If it is not committed, the next round or the next leader tries again.
-                let _ = self.propose_for_peer(context, Proposal::new(&command)).await;
+            for batch in self.expired_leases(term).chunks(REVOCATIONS_MAX) {
+                join_all(batch.iter().map(|id| self.revoke_expired(*id))).await;
                 if self.leader_term() != Some(term) {
                     break;
                 }
             }
         }
+    }
+
+    async fn revoke_expired(&self, id: i64) {
+        let command = Command {
+            operation: 0,
+            request: Some(command::Request::LeaseRevoke(LeaseRevokeRequest { id })),
+            caller: Caller::Member.number(),
+        };
+        let context = Context {
+            forwarded: true,
+            ..Context::default()
+        };
+        // If it is not committed, the next round or the next leader tries again.
+        let _ = self.propose_for_peer(context, Proposal::new(&command)).await;
     }
 
     /// Returns the term in which this member leads, once it has applied an entry of that term and so every earlier one.

@@ -276,7 +276,7 @@ impl<E: Env> Node<E> {
                 ready_for_promotion(&metrics)
             };
             if let Some(member) = ready {
-                let deadline = self.now() + self.inner.settings.election;
+                let deadline = self.deadline(Context::default());
                 // A failure is tried again.
                 let _ = self.change_here(&MemberChange::Promote { member }, deadline).await;
             }

@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
+use openraft::Raft;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::{ConfigError, Raft};
-use openraft_rt::{AsyncRuntime, WatchReceiver as _};
+use openraft_rt::{AsyncRuntime, Mutex as _, WatchReceiver as _};
 use rand_chacha::rand_core::Rng as _;
 use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
 use super::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry, refounded_message};
+use super::assembly::Assembly;
 use super::capability;
 use super::force_new::force_new_cluster;
 use super::identity::{Identity, Peer, member_id};
@@ -29,11 +30,12 @@ use super::opening::OpenedStorage;
 use super::quota::AlarmSlot;
 use super::raft_config::raft_config;
 use super::read::PendingReads;
+use super::settings::{NodeSettings, StartError};
 use super::space::LogLimits;
 use super::types::{Member, Types};
 use super::wire::{HandshakeRequest, JoinResponse, MemberDetails};
 use crate::bolt::Pages;
-use crate::defect::{Defect, Defects};
+use crate::defect::{Defect, TimingDefect};
 use crate::folder::{DirectoryFault, Folder, OpenError};
 use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
@@ -41,14 +43,7 @@ use crate::service::{
     ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus, RequestLimits,
 };
 use crate::wal::snapshot::{ContentId, SnapshotReceiver};
-use crate::wal::{self, SnapshotStore, WalError};
-
-/// Default number of entries that stay in the log after a snapshot, so that a member that is a little behind needs no
-/// snapshot; as in etcd.
-pub const ENTRIES_KEPT: u64 = 5_000;
-
-/// Default quota in bytes for keys and values with their history: the most that etcd recommends.
-pub const QUOTA_BYTES: u64 = 8 << 30;
+use crate::wal::{SnapshotStore, WalError};
 
 /// Time for a request, besides two election timeouts, before the server gives up; as in etcd.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
@@ -56,74 +51,7 @@ const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// The message of a removed member when it stops; see [`Node::failed`].
 pub const REMOVED: &str = "the member has been removed from the cluster for ever; its data are of no use any more";
 
-/// Configuration of a member.
-#[derive(Clone, Debug)]
-pub struct NodeSettings {
-    /// The member's name, which must be one of `peers`.
-    pub name: String,
-    /// The initial cluster; the same on all its members. For a member that joins: the current members and itself.
-    pub peers: Vec<Peer>,
-    /// The initial cluster's token.
-    pub token: String,
-    /// URLs for clients.
-    pub client_urls: Vec<String>,
-    /// Time between a leader's heartbeats.
-    pub heartbeat: Duration,
-    /// The election timeout; more than two heartbeats. A follower stands for election after 1.5 to 2 of these without a
-    /// heartbeat.
-    pub election: Duration,
-    /// The identity of a member that joins an existing cluster, and waits for its log. `None` for a member of the
-    /// initial cluster, whose id follows from its entry in `peers`.
-    pub joining: Option<Identity>,
-    /// Entries between snapshots.
-    pub snapshot_count: u64,
-    /// Entries that stay in the log after a snapshot.
-    pub entries_kept: u64,
-    /// Limit on the size of the database: keys and values with their history.
-    pub quota_bytes: u64,
-    /// Settings of the log.
-    pub wal: wal::Settings,
-    /// True if the member goes on alone from its directory: the others are permanently lost.
-    pub forces_new_cluster: bool,
-    /// Planted defects.
-    pub defects: Defects,
-}
-
-/// An error in starting a member.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The member's name is not in the initial cluster.
-    #[error("member {name:?} is not in the initial cluster, which has {known}")]
-    NotAMember {
-        /// The name.
-        name: String,
-        /// The names in the initial cluster.
-        known: String,
-    },
-    /// The disk cannot be read or written.
-    #[error(transparent)]
-    Wal(#[from] WalError),
-    /// The directory is damaged, incomplete, or another member's.
-    #[error("{why}. {remedy}")]
-    Folder {
-        /// The problem.
-        why: String,
-        /// Advice on how to recover.
-        remedy: String,
-    },
-    /// A new cluster was to be forced from an empty directory.
-    #[error(
-        "`--force-new-cluster` goes on from what the data folder holds, and it holds nothing: name the folder of the member that \
-         has most of the data, or leave the flag out"
-    )]
-    NothingToForce,
-    /// Heartbeat interval and election timeout do not fit.
-    #[error("heartbeat interval and election timeout do not fit: {0}")]
-    Timers(#[from] ConfigError),
-    /// openraft could not start.
-    #[error("consensus cannot start: {0}")]
-    Consensus(String),
-}
+type AsyncMutex<E, T> = <<E as Env>::Runtime as AsyncRuntime>::Mutex<T>;
 
 /// A running member; clones are handles to it.
 pub struct Node<E: Env> {
@@ -148,7 +76,8 @@ pub(super) struct NodeState<E: Env> {
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
-    incoming: Mutex<Option<(ContentId, SnapshotReceiver<E>)>>,
+    pub(super) incoming: AsyncMutex<E, Option<(ContentId, SnapshotReceiver<E>)>>,
+    pub(super) assembly: Assembly,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Folder<E>>,
     pub(super) gate: AdmissionGate<E>,
@@ -169,7 +98,17 @@ impl<E: Env> Node<E> {
     /// All members of a new cluster found it with the same membership, which gives each the same first entry (openraft,
     /// `Raft::initialize`). A member whose disk holds a vote or an entry never founds a cluster again.
     pub async fn start(env: E, settings: NodeSettings) -> Result<Self, StartError> {
-        Self::start_at_level(env, settings, RequestLimits::default(), capability::ALARMS.level).await
+        Self::start_with_timing_defect(env, settings, None).await
+    }
+
+    /// Like [`Node::start`], with a planted defect of the kind that [`NodeSettings::defects`] cannot hold.
+    pub async fn start_with_timing_defect(
+        env: E,
+        settings: NodeSettings,
+        defect: Option<TimingDefect>,
+    ) -> Result<Self, StartError> {
+        let limits = RequestLimits::default();
+        Self::start_at_level(env, settings, limits, capability::ALARMS.level, defect).await
     }
 
     /// Like [`Node::start`], for a member whose transport can carry the largest requests that `limits` may allow.
@@ -178,7 +117,7 @@ impl<E: Env> Node<E> {
         settings: NodeSettings,
         limits: RequestLimits,
     ) -> Result<Self, StartError> {
-        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level).await
+        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level, None).await
     }
 
     async fn start_at_level(
@@ -186,6 +125,7 @@ impl<E: Env> Node<E> {
         settings: NodeSettings,
         limits: RequestLimits,
         capability: u32,
+        timing_defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
         let index = settings.peers.iter().position(|peer| peer.name == settings.name);
         let Some(index) = index else {
@@ -290,6 +230,8 @@ impl<E: Env> Node<E> {
             log: log.clone(),
             diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
+            election: settings.election,
+            defect: timing_defect,
         };
         let raft = Raft::new(own.0, config, network, log.clone(), machine.clone())
             .await
@@ -314,7 +256,8 @@ impl<E: Env> Node<E> {
                 capability,
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
-                incoming: Mutex::default(),
+                incoming: AsyncMutex::<E, _>::new(None),
+                assembly: Assembly::default(),
                 folder,
                 gate: AdmissionGate::new(),
                 diverged,
@@ -415,10 +358,6 @@ impl<E: Env> Node<E> {
 
     pub(super) fn snapshots(&self) -> &SnapshotStore<E> {
         self.inner.machine.snapshots()
-    }
-
-    pub(super) fn incoming(&self) -> &Mutex<Option<(ContentId, SnapshotReceiver<E>)>> {
-        &self.inner.incoming
     }
 
     pub(super) fn has(&self, defect: Defect) -> bool {
@@ -537,6 +476,10 @@ impl<E: Env> Consensus for Node<E> {
 
     fn read_barrier(&self, context: Context) -> impl Future<Output = Result<Barrier, ApiError>> + Send {
         self.barrier(context)
+    }
+
+    fn await_commit_progress(&self) -> impl Future<Output = Result<(), ApiError>> + Send {
+        self.await_pending_entries()
     }
 
     fn with_state<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {

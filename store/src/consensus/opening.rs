@@ -6,7 +6,7 @@ use tribunal_history::{LogIndex, MemberId, Term};
 
 use super::identity::{Identity, Peer, member_id};
 use super::machine::as_snapshot;
-use super::node::{NodeSettings, StartError};
+use super::settings::{NodeSettings, StartError};
 use crate::defect::Defect;
 use crate::folder::{DirectoryFault, Folder, OpenError, manifest};
 use crate::wal::{self, LogImage, SnapshotStore, Wal, WalError, snapshot};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-use super::node::NodeSettings;
+use super::settings::NodeSettings;
 use crate::defect::Defect;
 
 pub(super) fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError> {
@@ -17,8 +17,6 @@ pub(super) fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError
         heartbeat_interval: millis(settings.heartbeat),
         election_timeout_min: election_timeout_max / 2,
         election_timeout_max,
-        // Time for a received snapshot to be checked, kept and loaded.
-        install_snapshot_timeout: 30_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_count),
         max_in_snapshot_log_to_keep: settings.entries_kept,
         purge_batch_size: settings.snapshot_count.clamp(1, 1_024),

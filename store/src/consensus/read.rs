@@ -5,12 +5,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::errors::RaftError;
-use openraft::{ReadPolicy, ServerState};
+use openraft::{LinearizerOption, ReadPolicy, ServerState};
 use openraft_rt::{AsyncRuntime, Instant as _, WatchReceiver as _};
-use tribunal_env::{Env, Transport as _};
+use tribunal_env::{CallError, Env, Method, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
+use super::hedge::hedged;
 use super::log::log_id;
 use super::node::Node;
 use super::wire::{self, ReadIndexResponse};
@@ -151,7 +153,9 @@ impl<E: Env> Node<E> {
             return answer;
         }
         let left = deadline.saturating_sub(self.now());
-        let confirmed = E::Runtime::timeout(left, self.raft().get_read_linearizer(ReadPolicy::ReadIndex)).await;
+        // By default openraft gives up after an election timeout, and the next attempt would start over.
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(left);
+        let confirmed = E::Runtime::timeout(left, self.raft().get_read_linearizer(option)).await;
         match confirmed {
             Ok(Ok(linearizer)) => {
                 let read = linearizer.read_log_id();
@@ -211,11 +215,8 @@ impl<E: Env> Node<E> {
 
     async fn ask_read_index(&self, leader: MemberId, deadline: Duration) -> ReadIndexResponse {
         let left = deadline.saturating_sub(self.now());
-        // No longer than an election, after which there may be another leader to ask.
-        let within = left.min(self.inner.settings.election);
-        let body = wire::encode(&u64::try_from(within.as_millis()).unwrap_or(u64::MAX));
-        let transport = self.env().transport();
-        match transport.call(leader, wire::READ_INDEX, body, within).await {
+        let body = wire::encode(&u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        match self.ask_leader(leader, wire::READ_INDEX, body, deadline).await {
             // A leader that stops is replaced, so the question is repeated.
             Ok(bytes) => match wire::decode(wire::READ_INDEX, &bytes) {
                 Ok(ReadIndexResponse::Stopped) | Err(_) => ReadIndexResponse::NotLeader,
@@ -223,5 +224,19 @@ impl<E: Env> Node<E> {
             },
             Err(_) => ReadIndexResponse::NotLeader,
         }
+    }
+
+    /// Sends the leader a request that is safe to repeat. Gives up at the deadline, or when another member leads.
+    pub(super) async fn ask_leader(
+        &self,
+        leader: MemberId,
+        method: Method,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, CallError> {
+        let transport = self.env().transport();
+        let send = || transport.call(leader, method, body.clone(), deadline.saturating_sub(self.now()));
+        let still_leads = || self.leader() == Some(leader);
+        hedged::<E::Runtime, _>(self.inner.settings.election, still_leads, send).await
     }
 }

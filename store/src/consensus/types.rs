@@ -16,6 +16,7 @@ use tribunal_history::MemberId;
 use tribunal_history::evidence::Configuration;
 use tribunal_proto::peer;
 
+use super::runtime::RaftRuntime;
 use crate::wal::snapshot::StoredSnapshot;
 
 /// openraft's type configuration for a node in the environment `E`. It has no values. The traits are implemented by
@@ -32,7 +33,7 @@ impl<E: Env> RaftTypeConfig for Types<E> {
     type Vote = Vote;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = E::Runtime;
+    type AsyncRuntime = RaftRuntime<E::Runtime>;
     type Responder<T>
         = openraft::impls::ProgressResponder<Self, T>
     where

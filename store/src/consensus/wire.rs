@@ -8,7 +8,7 @@ use tribunal_history::MemberId;
 
 use super::digests::StateDigest;
 use super::types::{Proposal, Vote};
-use crate::service::{ChangedMembers, MemberChange};
+use crate::service::{ChangedMembers, MemberChange, REQUEST_BYTES_CEILING};
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -18,6 +18,7 @@ pub use self::decode_join_response as read_welcome;
 
 /// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows.
 pub const APPEND: Method = "raft/append";
+pub(super) const APPEND_PIECE: Method = "raft/append-piece";
 /// A candidate's request for a vote.
 pub const VOTE: Method = "raft/vote";
 /// A candidate's pre-vote request. A summary of the voter's committed log follows the response.
@@ -27,6 +28,7 @@ pub(super) const INSTALL: Method = "raft/snapshot-install";
 pub(super) const TRANSFER: Method = "raft/transfer";
 pub(super) const PROPOSE: Method = "kv/propose";
 pub(crate) const READ_INDEX: Method = "kv/read-index";
+pub(super) const LOG_END: Method = "kv/log-end";
 pub(super) const LEASE: Method = "lease/ask";
 pub(super) const MEET: Method = "member/meet";
 pub(super) const CHANGE: Method = "member/change";
@@ -42,8 +44,43 @@ pub const JOIN: Method = "member/join";
 /// Calls that may be executed twice without harm, at once or much later: Raft's messages, which allow it by design,
 /// pieces of snapshots, and questions. A forwarded command is not among them: executed twice, it is two commands.
 pub const MAY_ARRIVE_TWICE: &[Method] = &[
-    APPEND, VOTE, PRE_VOTE, PIECE, INSTALL, READ_INDEX, MEET, INTRODUCE, COMPARE,
+    APPEND,
+    APPEND_PIECE,
+    VOTE,
+    PRE_VOTE,
+    PIECE,
+    INSTALL,
+    READ_INDEX,
+    MEET,
+    INTRODUCE,
+    COMPARE,
 ];
+
+/// Maximum length of a message from another member. Entries are sent in messages of a megabyte, or one by one if they
+/// are longer, and no client request creates an entry of more than the ceiling.
+pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (2 << 20);
+
+/// A piece of an [`APPEND`] message that is too large for one call.
+#[derive(Serialize, Deserialize)]
+pub(super) struct AppendPiece {
+    /// The hash of the whole message.
+    pub content: u128,
+    /// The length of the whole message.
+    pub length: u64,
+    /// The offset of the piece in the message.
+    pub offset: u64,
+    /// The bytes.
+    pub bytes: Bytes,
+}
+
+/// The response to an [`AppendPiece`].
+#[derive(Serialize, Deserialize)]
+pub(super) enum AppendPieceResponse {
+    /// The message is incomplete, and the next piece begins at this offset.
+    Received(u64),
+    /// The message was executed, with this response.
+    Executed(Bytes),
+}
 
 /// A command that a follower forwards.
 #[derive(Serialize, Deserialize)]

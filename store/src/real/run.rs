@@ -46,6 +46,9 @@ const FLUSH_PERIOD: Duration = Duration::from_millis(50);
 /// Pause between rounds in which a joining member asks for its id, or a starting one looks for a leader.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
+/// The longest time, in election timeouts, that a joining member waits for one response.
+const JOIN_ELECTIONS_MAX: u32 = 8;
+
 /// Time after which a member with an empty directory reports that it waits for the others.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(3);
 
@@ -297,7 +300,8 @@ async fn identify(
 
 /// Asks the others for this member's id until they have added it.
 async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identity, PeerAddresses), NodeError> {
-    let within = Duration::from_millis(config.election_ms);
+    let election = Duration::from_millis(config.election_ms);
+    let mut within = election;
     let others = || config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
     if others().next().is_none() {
         return Err(NodeError::NobodyToJoin);
@@ -326,6 +330,8 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
                 tracing::warn!("{} waits to join: {why}", config.name);
             }
         }
+        // The response takes several round trips, which a slow link may not fit into the first timeout.
+        within = (2 * within).min(JOIN_ELECTIONS_MAX * election);
         tokio::time::sleep(JOIN_PAUSE).await;
     }
 }

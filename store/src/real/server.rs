@@ -22,14 +22,8 @@ use super::calls::{PREFACE, answer_all};
 use super::env::RealEnv;
 use super::tls::{Acceptor, Connection, Side, incoming};
 use super::transport::{GREETING, STREAM_LENGTH, WINDOW_BYTES};
-use crate::consensus::wire::JOIN;
+use crate::consensus::wire::{JOIN, MESSAGE_BYTES_MAX};
 use crate::consensus::{HandlerError, PeerHandler};
-use crate::service::REQUEST_BYTES_CEILING;
-
-/// Maximum length of a message from another member. Memory for a message is reserved as soon as its length is known, so
-/// this bounds the cost of a wrong length. Entries are sent in messages of a megabyte, or one by one if they are
-/// longer, and no client request creates an entry of more than the ceiling.
-const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (2 << 20);
 
 /// The stream on which earlier versions send short calls. If it is refused, they send unary calls.
 const CALL_STREAM: &str = "peer/calls";

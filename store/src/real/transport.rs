@@ -6,12 +6,14 @@
 //! executed. Once a request is passed to a connection, any failure except a refusal by the other member counts as no
 //! answer. Nothing here sends a request twice.
 //!
-//! A connection that breaks, or that delivers no response for half an election timeout while calls time out (because of
-//! a partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of
-//! a second. Each connection is probed once per election timeout, so that a follower notices the loss of another one.
+//! A connection that breaks, or that delivers no response for an election timeout while a call waits (because of a
+//! partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of a
+//! second. Calls that were sent on it keep waiting for their responses. Each connection is probed once per election
+//! timeout, so that a follower notices the loss of another one.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -43,6 +45,9 @@ pub(super) const GREETING: &str = "peer/greeting";
 /// Pause between failed attempts to connect.
 const REDIAL_PAUSE: Duration = Duration::from_millis(50);
 
+/// The longest time for an attempt to connect, in multiples of the usual one.
+const PATIENCE_MAX: u32 = 32;
+
 /// Large enough for a batch of entries, which then does not wait for window updates.
 pub(super) const WINDOW_BYTES: u32 = 8 << 20;
 
@@ -64,7 +69,7 @@ struct LocalMember {
     member: MemberId,
     incarnation: u32,
     seq: AtomicU64,
-    /// Time without a response, while calls time out, after which a connection is dropped.
+    /// Half an election timeout: the usual time for each step of connecting, and the unit of the other timeouts.
     silence: Duration,
     /// Connects to `https` URLs.
     dialer: Option<TlsDialer>,
@@ -96,6 +101,8 @@ struct Connection {
     /// The connection for short calls; `None` if the other member runs an earlier version.
     calls: Option<CallConnection>,
     answered: Mutex<Instant>,
+    /// The duration of the last greeting, in microseconds.
+    round_trip_us: AtomicU64,
 }
 
 impl GrpcTransport {
@@ -177,42 +184,41 @@ impl LocalMember {
         let deadline = Instant::now() + within;
         let to = peer.member;
         let connection = peer.connection(within).await?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        if Instant::now() >= deadline {
             return Err(CallError::Refused("no time was left to send it".to_owned()));
         }
         peer.metrics.sent_bytes.inc_by(body.len() as u64);
         let no_answer = || {
-            if connection.silent_for() >= self.silence {
-                peer.drop_connection(&connection, "it answered nothing");
-            }
-            CallError::TimedOut(format!("timed out after {within:?}"))
+            let silent_ms = connection.silent_for().as_millis();
+            CallError::TimedOut(format!(
+                "timed out after {within:?}, and the peer last responded {silent_ms} ms ago"
+            ))
         };
         if body.len() <= SHORT_BYTES
             && let Some(calls) = &connection.calls
         {
             let call = self.message(to, method, body);
-            return match timeout(left, calls.call(call)).await {
-                Ok(Ok(answer)) => {
+            return match self.wait(peer, &connection, deadline, calls.call(call)).await {
+                Some(Ok(answer)) => {
                     connection.has_answered();
                     answer
                 }
-                Ok(Err(broken)) => {
+                Some(Err(broken)) => {
                     peer.drop_connection(&connection, "it was broken");
                     Err(broken)
                 }
-                Err(_) => Err(no_answer()),
+                None => Err(no_answer()),
             };
         }
         let request = self.call(to, method, body);
         let mut client = connection.client.clone();
         // Boxed, because it is much larger than the future of a short call.
-        match Box::pin(timeout(left, client.call(request))).await {
-            Ok(Ok(reply)) => {
+        match Box::pin(self.wait(peer, &connection, deadline, client.call(request))).await {
+            Some(Ok(reply)) => {
                 connection.has_answered();
                 Ok(reply.into_inner().body)
             }
-            Ok(Err(status)) => match status.code() {
+            Some(Err(status)) => match status.code() {
                 // The other member's server sends this code, see `PeerService`.
                 Code::FailedPrecondition => {
                     connection.has_answered();
@@ -230,7 +236,33 @@ impl LocalMember {
                     Err(CallError::TimedOut(error_chain(&status)))
                 }
             },
-            Err(_) => Err(no_answer()),
+            None => Err(no_answer()),
+        }
+    }
+
+    /// Waits for a response until the deadline. Drops the connection meanwhile if it delivers no response at all.
+    async fn wait<T>(
+        &self,
+        peer: &Peer,
+        connection: &Arc<Connection>,
+        deadline: Instant,
+        response: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut response = pin!(response);
+        loop {
+            let round_trip = Duration::from_micros(connection.round_trip_us.load(Ordering::Relaxed));
+            let patience = 2 * (self.silence + round_trip);
+            let left = deadline.saturating_duration_since(Instant::now());
+            if let Ok(response) = timeout(left.min(patience), &mut response).await {
+                return Some(response);
+            }
+
+            if connection.silent_for() >= patience {
+                peer.drop_connection(connection, "it answered nothing");
+            }
+            if left <= patience {
+                return None;
+            }
         }
     }
 }
@@ -421,6 +453,17 @@ impl Peer {
         }
     }
 
+    /// Starts to use a connection, unless there is one already or the link is closed.
+    fn use_connection(&self, connection: Connection) {
+        self.link.send_if_modified(|link| {
+            let is_wanted = matches!(link, LinkState::Down { .. });
+            if is_wanted {
+                *link = LinkState::Up(Arc::new(connection));
+            }
+            is_wanted
+        });
+    }
+
     /// Drops this connection, unless another one has replaced it.
     fn drop_connection(&self, connection: &Arc<Connection>, why: &str) {
         self.link.send_if_modified(|link| {
@@ -473,6 +516,7 @@ async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue
     };
     tokio::select! {
         _ = connecting => {}
+        () = connect_patiently(&own, &peer) => {}
         () = readers.serve(ask_read_index) => {}
     }
 }
@@ -500,16 +544,9 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
             continue;
         }
         for url in &peer.urls {
-            match connect(&own, peer.member, url).await {
+            match connect(&own, peer.member, url, own.silence).await {
                 Ok(connection) => {
-                    let connection = Arc::new(connection);
-                    peer.link.send_if_modified(|link| {
-                        let is_wanted = matches!(link, LinkState::Down { .. });
-                        if is_wanted {
-                            *link = LinkState::Up(connection);
-                        }
-                        is_wanted
-                    });
+                    peer.use_connection(connection);
                     break;
                 }
                 Err(reason) => {
@@ -527,6 +564,32 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
     }
 }
 
+/// Tries to connect with growing timeouts, while the attempts of [`keep_connected`] fail. Those stay short so that they
+/// notice the end of a partition at once, but on a slow link they never succeed.
+async fn connect_patiently(own: &LocalMember, peer: &Peer) {
+    let mut link = peer.link.subscribe();
+    let is_failing = |link: &LinkState| matches!(link, LinkState::Down { failures: 1.., .. });
+    while link.wait_for(is_failing).await.is_ok() {
+        let attempts = async {
+            let mut within = own.silence;
+            loop {
+                within = (2 * within).min(PATIENCE_MAX * own.silence);
+                for url in &peer.urls {
+                    // The short attempts report the errors.
+                    if let Ok(connection) = connect(own, peer.member, url, within).await {
+                        return peer.use_connection(connection);
+                    }
+                }
+                tokio::time::sleep(own.silence).await;
+            }
+        };
+        tokio::select! {
+            () = attempts => {}
+            _ = link.wait_for(|link| !is_failing(link)) => {}
+        }
+    }
+}
+
 /// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or
 /// silent.
 async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
@@ -537,6 +600,7 @@ async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
         match timeout(probe_timeout, connection.greet(own, peer.member)).await {
             Ok(Ok(())) => {
                 connection.has_answered();
+                connection.round_trip_us.store(micros_since(began), Ordering::Relaxed);
                 peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
             }
             Ok(Err(why)) => return peer.drop_connection(connection, &why),
@@ -549,11 +613,17 @@ async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
     }
 }
 
-/// Dials and exchanges a greeting, which proves that the connection reaches the member and not only a proxy.
-async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Connection, String> {
+fn micros_since(began: Instant) -> u64 {
+    u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Dials and exchanges a greeting, which proves that the connection reaches the member and not only a proxy. Each of the
+/// two connections may take `within`.
+async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duration) -> Result<Connection, String> {
+    let began = Instant::now();
     let endpoint = Endpoint::from_shared(url.to_owned())
         .map_err(|error| format!("{url}: {error}"))?
-        .connect_timeout(own.silence)
+        .connect_timeout(within)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES * 2)
         .tcp_nodelay(true);
@@ -584,20 +654,22 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str) -> Result<Conne
         client.call(greeting).await.map_err(|status| failed(&status))?;
         Ok(client)
     };
-    let too_slow = |_| format!("{url} did not respond within {:?}", own.silence);
-    let client = timeout(own.silence, greet).await.map_err(too_slow)?;
+    let too_slow = |_| format!("{url} did not respond within {within:?}");
+    let client = timeout(within, greet).await.map_err(too_slow)?;
+    let round_trip_us = AtomicU64::new(micros_since(began));
     let client = client.map_err(|error: String| format!("{url}: {error}"))?;
     // A joining member only asks one question.
     let calls = if member == MemberId(0) {
         None
     } else {
-        let opened = timeout(own.silence, open_calls(url, dialer)).await.map_err(too_slow)?;
+        let opened = timeout(within, open_calls(url, dialer)).await.map_err(too_slow)?;
         opened.map_err(|error| format!("{url}: {}", failed(&error)))?
     };
     Ok(Connection {
         client,
         calls,
         answered: Mutex::new(Instant::now()),
+        round_trip_us,
     })
 }
 
@@ -665,7 +737,7 @@ pub(super) async fn ask_to_join(
         silence: within,
         dialer,
     };
-    let connection = connect(&joiner, MemberId(0), url).await?;
+    let connection = connect(&joiner, MemberId(0), url, within).await?;
     let question = joiner.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
     let mut client = connection.client.clone();
     let answer = timeout(within, client.call(question)).await;

@@ -258,6 +258,12 @@ pub trait Consensus: Clone + Send + Sync + 'static {
         async { Err(ApiError::unimplemented("saving a snapshot")) }
     }
 
+    /// Waits briefly until a pending write is committed and applied here, and fails if none is. Succeeds at once if no
+    /// write is pending, and by default.
+    fn await_commit_progress(&self) -> impl Future<Output = Result<(), ApiError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Members whose state is known to differ from the others'. None by default.
     fn corrupt_members(&self) -> Vec<MemberId> {
         Vec::new()

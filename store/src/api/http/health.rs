@@ -6,6 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Response, StatusCode, Uri};
 use axum::routing::get;
+use futures_util::TryFutureExt as _;
 use tribunal_proto::etcdserverpb::{AlarmType, RangeRequest};
 
 use super::page;
@@ -19,7 +20,7 @@ enum Check {
     DataCorruption,
     /// The member can read its own state.
     SerializableRead,
-    /// The member can read with a quorum.
+    /// The member can read with a quorum, and pending writes are being committed.
     LinearizableRead,
 }
 
@@ -41,7 +42,10 @@ impl Check {
                 is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())
             }
             Self::SerializableRead => read(consensus, true).await.err().map(|error| error.text),
-            Self::LinearizableRead => read(consensus, false).await.err().map(|error| error.text),
+            Self::LinearizableRead => {
+                let checked = read(consensus, false).and_then(|()| consensus.await_commit_progress());
+                checked.await.err().map(|error| error.text)
+            }
         }
     }
 }
@@ -98,7 +102,7 @@ async fn all(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri
     page(StatusCode::OK, "text/plain; charset=utf-8", text)
 }
 
-/// The older form: alarms, a leader, a read.
+/// The older form: alarms, a leader, a read, and the progress of writes.
 async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
     let excluded = values(uri, "exclude");
     let alarms = alarms(consensus);
@@ -111,7 +115,11 @@ async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
         Some(name) => format!("ALARM {name}"),
         None if !is_local && consensus.status().leader.is_none() => "RAFT NO LEADER".to_owned(),
         None => match read(consensus, is_local).await {
-            Ok(()) => String::new(),
+            Ok(()) if is_local => String::new(),
+            Ok(()) => match consensus.await_commit_progress().await {
+                Ok(()) => String::new(),
+                Err(error) => format!("COMMIT ERROR:{}", error.text),
+            },
             Err(error) => format!("RANGE ERROR:{}", error.text),
         },
     };
