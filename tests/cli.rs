@@ -243,10 +243,10 @@ fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
         ("faults", 48, "cut-file [old name] now truncate-file"),
         (
             "defects",
-            41,
+            42,
             "duplicate-event [watch] a watch receives the last change of each response again",
         ),
-        ("defects", 41, "other-past-kept [old name] now diverged-state-kept"),
+        ("defects", 42, "other-past-kept [old name] now diverged-state-kept"),
     ] {
         let lines = list(&[what]);
         assert!(

@@ -12,7 +12,7 @@ use tribunal_checker::{ConsistencyModel, convergence};
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
-use tribunal_store::defect::Defect;
+use tribunal_store::defect::{Defect, TimingDefect};
 
 use super::output;
 use super::values::WorldName;
@@ -158,7 +158,12 @@ fn defects(world: Option<&str>) -> Vec<Row> {
         row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
     });
     let renamed = defects.filter_map(|defect| Some(old_name(defect.old_name()?, defect.name())));
-    rows.chain(renamed.filter(|_| world.is_none())).collect()
+    let timing = TimingDefect::ALL.into_iter().filter(|_| world != Some("process"));
+    let timing = timing.map(|defect| {
+        let summary = format!("{} (`simulate` only)", defect.summary());
+        row(defect.name(), &summary).in_group("register")
+    });
+    rows.chain(timing).chain(renamed.filter(|_| world.is_none())).collect()
 }
 
 /// Runs `tribunal list`.

@@ -11,6 +11,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use itertools::Itertools as _;
 use tribunal_runner::ignored::{IgnoreRule, IgnoredSetting};
+use tribunal_store::defect::TimingDefect;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_process::System;
 
@@ -149,8 +150,10 @@ const CLUSTER: &[CommandRule] = &[
 const SIMULATE: &[CommandRule] = &[IgnoreRule {
     settings: "time-limit nodes workload keys value-bytes concurrency rate nemesis nemesis-interval \
             heartbeat-interval election-timeout",
-    when: |flags| flags.has("old-copies"),
-    reason: "--old-copies has its own cluster, workload and faults",
+    when: |flags| {
+        flags.has("old-copies") || flags.has("slow-links") || TimingDefect::named(flags.value("defect")).is_some()
+    },
+    reason: "--old-copies and --slow-links have their own cluster, workload and faults",
 }];
 
 const EXPLORE_VALIDATE: &[CommandRule] = &[IgnoreRule {

@@ -37,7 +37,10 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("cluster status", "dir"),
     ("cluster stop", "dir"),
     ("demo", "defect open"),
-    ("simulate", "seeds budget old-copies stop-after jobs expect-fail json"),
+    (
+        "simulate",
+        "seeds budget old-copies slow-links stop-after jobs expect-fail json",
+    ),
     ("replay", "trace reseed budget expect-fail"),
     (
         "explore check",

@@ -14,7 +14,7 @@ use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::Sweep;
 use tribunal_runner::{Registry, run_dir};
-use tribunal_store::defect::Defect;
+use tribunal_store::defect::{Defect, TimingDefect};
 pub use worker::{WorkerArgs, run as run_worker};
 
 use super::exit::{Exit, usage_unless_unwritable};
@@ -42,6 +42,9 @@ pub struct SimulateArgs {
     /// Replace data directories with older copies, and check that the nodes that keep serving agree
     #[arg(long)]
     old_copies: bool,
+    /// Send large values over slow links, and check that the cluster makes progress meanwhile
+    #[arg(long, conflicts_with = "old_copies")]
+    slow_links: bool,
     /// Stop at the first seed that fails
     #[arg(long)]
     fail_fast: bool,
@@ -68,10 +71,21 @@ const FOLDER: &str = "simulate";
 /// Flag for seeds in which older copies replace data directories.
 const OLD_COPIES: &str = "--old-copies";
 
+/// Flag for seeds that test only the progress on slow links.
+const SLOW_LINKS: &str = "--slow-links";
+
 /// Rejects settings that do not fit together, and returns those that have no effect.
 pub(super) fn check(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
+    if has_timing_defect(flags) {
+        return Ok(Vec::new());
+    }
     let config = flags.with_seed(0);
     Ok(config.ignored_by(&config.test(&Registry::default())?))
+}
+
+/// Returns true for a defect that only slow links can show. It implies `--slow-links`.
+fn has_timing_defect(flags: &SimulationFlags) -> bool {
+    flags.defect().as_deref().and_then(TimingDefect::named).is_some()
 }
 
 /// Runs `tribunal simulate`.
@@ -83,8 +97,13 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     let ignored_flags = check(&args.settings)?;
 
-    // With old copies, there already is a warning for each of them.
-    if !args.old_copies {
+    let slow_links = args.slow_links || has_timing_defect(&args.settings);
+    if slow_links && args.old_copies {
+        bail!("this defect shows only on slow links; remove {OLD_COPIES}");
+    }
+
+    // With a scenario of its own, there already is a warning for each of them.
+    if !args.old_copies && !slow_links {
         ignored::warn(&ignored_flags);
     }
     if args.settings.defect().as_deref().map(str::parse) == Some(Ok(Defect::OtherPastKept)) && !args.old_copies {
@@ -100,6 +119,7 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     let mut sweep = Sweep::new(first..=last);
     sweep.flags = args.settings.words();
     sweep.flags.extend(args.old_copies.then(|| OLD_COPIES.to_owned()));
+    sweep.flags.extend(slow_links.then(|| SLOW_LINKS.to_owned()));
     sweep.allow_untested(&args.coverage);
     (sweep.budget, sweep.fail_fast, sweep.stop_after) = (args.budget, args.fail_fast, args.stop_after);
     (sweep.runs_dir, sweep.policy) = (args.runs_dir.clone(), ExitPolicy::new(args.expect_fail));

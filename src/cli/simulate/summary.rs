@@ -8,7 +8,7 @@ use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
-use tribunal_runner::sweep::ineffective_faults;
+use tribunal_runner::sweep::{SLOW_LINKS_HEADLINE, ineffective_faults};
 use tribunal_runner::verdict::grouped;
 
 use super::OLD_COPIES;
@@ -60,7 +60,8 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
             lines.push(match &failing.dir {
                 Some(dir) => format!("             report: {dir}/report.html"),
                 None => {
-                    let verb = match words.iter().any(|word| word == OLD_COPIES) {
+                    let is_slow_links = failing.headline.starts_with(SLOW_LINKS_HEADLINE);
+                    let verb = match is_slow_links || words.iter().any(|word| word == OLD_COPIES) {
                         true => "simulate",
                         false => "run --world simulation",
                     };

@@ -20,6 +20,7 @@ mod program;
 mod quota_tests;
 pub mod restored;
 pub mod scripted;
+pub mod slow_links;
 pub mod swarm;
 pub mod target;
 pub mod wire;

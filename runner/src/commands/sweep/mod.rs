@@ -7,6 +7,7 @@
 
 mod process;
 mod restored;
+mod slow_links;
 mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,8 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
 use self::process::Worker;
 pub use self::restored::run_seed_with_old_copies;
+#[doc(hidden)]
+pub use self::slow_links::{SLOW_LINKS_HEADLINE, run_seed_with_slow_links};
 use self::totals::SeedSums;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;

@@ -1,0 +1,44 @@
+//! Runs seeds in which the cluster must make progress on slow links.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use tribunal_history::SeedOutcome;
+use tribunal_history::report::RunOutcome;
+use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_world_simulation::slow_links::{self, Outcome};
+
+use crate::support::nanos;
+use crate::verdict::outcome::of_counts;
+
+/// The beginning of the headline of such a seed.
+#[doc(hidden)]
+pub const SLOW_LINKS_HEADLINE: &str = "slow links: ";
+
+/// Runs a seed in which large values cross slow links, and checks that every node keeps serving.
+///
+/// # Errors
+/// Returns an error if `defect` is not the name of a planted bug.
+#[doc(hidden)]
+pub fn run_seed_with_slow_links(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
+    let timing_defect = defect.and_then(TimingDefect::named);
+    let other = defect.filter(|_| timing_defect.is_none());
+    let other: Option<Defect> = other.map(str::parse).transpose().context("--defect")?;
+
+    let (outcome, headline, ran) = match slow_links::run(seed, other.into_iter().collect(), timing_defect) {
+        Ok(ran) if !ran.violations.is_empty() => (RunOutcome::Violation, ran.violations[0].clone(), ran),
+        Ok(ran) => (of_counts(ran.written, 0, 0), "all nodes made progress".to_owned(), ran),
+        Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
+    };
+    Ok(SeedOutcome {
+        seed,
+        outcome,
+        headline: format!("{SLOW_LINKS_HEADLINE}{headline}"),
+        hash: format!("{:032x}", ran.hash),
+        ok: ran.written,
+        lasted_ns: nanos(ran.lasted),
+        faults: BTreeMap::new(),
+        counters: [("slow-link-tests".to_owned(), 1)].into(),
+        dir: None,
+    })
+}

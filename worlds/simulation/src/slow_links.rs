@@ -1,0 +1,302 @@
+//! Checks that a slow but connected cluster makes progress while it is slow.
+//!
+//! Other runs require progress only after their faults have ended, so they pass a store that stalls during one. Here the
+//! links between the nodes have a limited bandwidth to the end, and some seeds add latency or slow syncs. Clients write
+//! values that take many heartbeats to transmit, or a follower returns after it has missed them. Every node must then
+//! acknowledge a write and serve a linearizable read, within a bound that follows from the bandwidth.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use tribunal_env::{Purpose, Stream, seeded};
+use tribunal_history::{Environment, NodeId};
+use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
+use tribunal_simulation::{Crash, Delay, DiskSettings, Host, LinkSettings, Settings, Simulation};
+use tribunal_store::defect::{Defects, TimingDefect};
+use tribunal_workload::{Call, Client as _, Response};
+use tribunal_world::{NoRecorder, World as _};
+
+use super::{SimClient, SimulatedCluster, SimulationWorld, swarm};
+
+const HEARTBEAT: Duration = Duration::from_millis(100);
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// Timeout of a client's request: as long as the store itself waits.
+const PATIENCE: Duration = Duration::from_secs(7);
+
+/// The part of the bound that does not depend on the data: a few elections, and a request that was lost in one.
+const BOUND_BASE: Duration = Duration::from_secs(15);
+
+/// The bound allows this multiple of the data's transmission time. A value may be forwarded to the leader and then
+/// replicated, and an election may interrupt either.
+const BOUND_TRANSMISSIONS: u32 = 4;
+
+/// Round trips and syncs that the bound allows for each second of that time, and for the final requests.
+const BOUND_ROUND_TRIPS: u32 = 5;
+
+/// Limit on virtual time, far longer than any bound.
+const TIME_LIMIT: Duration = Duration::from_secs(3_600);
+
+/// The result of one seed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// A sentence for each violation: a missed bound, a lost value, a broken invariant, an exit or a panic.
+    pub violations: Vec<String>,
+    /// Number of acknowledged writes.
+    pub written: u64,
+    /// Duration in virtual time.
+    pub lasted: Duration,
+    /// Hash of all events.
+    pub hash: u128,
+}
+
+/// The conditions of one seed.
+#[derive(Clone, Debug)]
+struct Plan {
+    nodes: u16,
+    bytes_per_second: u64,
+    /// The time that each round trip takes longer.
+    latency: Duration,
+    /// The duration of each sync, if the disks are slow.
+    sync: Option<Duration>,
+    values: usize,
+    value_bytes: usize,
+    /// The node through which the values are written, counted among those that run.
+    writer: usize,
+    /// True if the values are written before the links slow down, while a follower is down.
+    follower_lags: bool,
+    /// True if the log is so short that a lagging follower needs a snapshot.
+    has_short_log: bool,
+}
+
+/// Runs a seed.
+///
+/// # Errors
+/// Returns a human-readable error if the cluster did not start or the simulation stopped.
+pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> Result<Outcome, String> {
+    let stream = Stream {
+        purpose: Purpose::Nemesis,
+        a: 0,
+        b: 0,
+    };
+    let plan = Plan::draw(&mut seeded(seed, 0, stream));
+    let cluster = SimulatedCluster {
+        nodes: plan.nodes,
+        spares: 0,
+        heartbeat: HEARTBEAT,
+        election: ELECTION,
+        defects,
+        weather: Environment {
+            snapshot_count: if plan.has_short_log { 2 } else { 100_000 },
+            entries_kept: 0,
+            ..swarm::calm()
+        },
+    };
+
+    let mut simulation = Simulation::new(Settings {
+        seed,
+        forget_evidence: true,
+        ..Settings::default()
+    });
+    let simulator = simulation.world();
+    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
+    world.lifecycles.plant(timing_defect);
+    let ended = simulation.run_until(TIME_LIMIT, scenario(&world, &plan));
+    let mut outcome = ended.map_err(|error| error.to_string())??;
+
+    let invariants = world.audited().findings.into_iter().map(|finding| finding.sentence);
+    let panics = simulator.findings().0.into_iter().map(|finding| finding.to_string());
+    let causes = panics.chain(invariants).chain(world.unexpected_exits());
+    outcome.violations.splice(0..0, causes);
+    outcome.lasted = simulator.now();
+    outcome.hash = simulation.digest().hash;
+    Ok(outcome)
+}
+
+impl Plan {
+    fn draw(rng: &mut ChaCha8Rng) -> Self {
+        let bytes_per_second = 8_000 << rng.random_range(0..=6);
+        let transmission_ms = rng.random_range(300..=2_500);
+        // Both stay below the election timeout, which no Raft cluster can exceed.
+        let (latency, sync) = match rng.random_range(0..4) {
+            0 => (Duration::from_millis(rng.random_range(100..=600)), None),
+            1 => (Duration::ZERO, Some(Duration::from_millis(rng.random_range(100..=600)))),
+            _ => (Duration::ZERO, None),
+        };
+        Self {
+            nodes: if rng.random_ratio(1, 5) { 5 } else { 3 },
+            bytes_per_second,
+            latency,
+            sync,
+            values: rng.random_range(1..=3),
+            value_bytes: (bytes_per_second * transmission_ms / 1_000) as usize,
+            writer: rng.random_range(0..60),
+            follower_lags: rng.random_ratio(1, 3),
+            has_short_log: rng.random_ratio(1, 3),
+        }
+    }
+
+    /// Returns the time after the start of the slowness within which every node must have served its client.
+    fn bound(&self) -> Duration {
+        let bytes = (self.values * self.value_bytes) as u64;
+        let transmission = BOUND_TRANSMISSIONS * Duration::from_millis(bytes * 1_000 / self.bytes_per_second);
+        let round_trip = self.latency + self.sync.unwrap_or_default();
+        let round_trips = BOUND_ROUND_TRIPS * (transmission.as_secs() as u32 + u32::from(self.nodes));
+        BOUND_BASE + transmission + round_trips * round_trip
+    }
+
+    fn slow_down(&self, world: &SimulationWorld) {
+        let simulator = &world.simulator;
+        let usual = simulator.links();
+        let link = LinkSettings {
+            bytes_per_second: Some(self.bytes_per_second),
+            delay: Delay::uniform(usual.delay.min + self.latency / 2, usual.delay.max + self.latency / 2),
+            ..usual
+        };
+        for from in world.nodes() {
+            for to in world.nodes().into_iter().filter(|to| *to != from) {
+                simulator.set_link(Host::Node(from), Host::Node(to), Some(link));
+            }
+            if let Some(sync) = self.sync {
+                let disk = DiskSettings {
+                    sync: Delay::uniform(sync, sync),
+                    ..simulator.disk(from)
+                };
+                simulator.set_disk(from, disk);
+            }
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bytes = self.values * self.value_bytes;
+        write!(f, "{bytes} bytes of values at {} bytes/s", self.bytes_per_second)?;
+        if !self.latency.is_zero() {
+            write!(f, ", with round trips of {:?}", self.latency)?;
+        }
+        match self.sync {
+            Some(sync) => write!(f, ", with syncs of {sync:?}"),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn scenario(world: &SimulationWorld, plan: &Plan) -> Result<Outcome, String> {
+    world.ready().await?;
+    let simulator = &world.simulator;
+    let nodes = world.nodes();
+    let mut clients: Vec<SimClient> = (1..).zip(&nodes).map(|(id, node)| world.client(id, *node).1).collect();
+
+    let leader = world.lifecycles.leader();
+    let follower = nodes.iter().copied().find(|node| Some(*node) != leader);
+    let lagging: Option<NodeId> = follower.filter(|_| plan.follower_lags);
+    match lagging {
+        Some(node) => drop(world.lifecycles.crash(node, Crash::PROCESS, "it is to fall behind")),
+        None => plan.slow_down(world),
+    }
+    let mut began = simulator.now();
+
+    // A large write may time out. That is no violation, as long as later ones succeed.
+    let running: Vec<usize> = (0..nodes.len()).filter(|at| Some(nodes[*at]) != lagging).collect();
+    let writer = &mut clients[running[plan.writer % running.len()]];
+    let mut acknowledged = Vec::new();
+    for number in 0..plan.values {
+        let key = Bytes::from(format!("large{number}"));
+        let value: Bytes = (0..plan.value_bytes).map(|at| (at % 251 + number) as u8).collect();
+        if put(writer, key.clone(), value.clone()).await {
+            acknowledged.push((key, value));
+        }
+    }
+    if let Some(node) = lagging {
+        plan.slow_down(world);
+        world.lifecycles.restart(node);
+        began = simulator.now();
+    }
+
+    let mut outcome = Outcome {
+        written: acknowledged.len() as u64,
+        ..Outcome::default()
+    };
+    let bound = plan.bound();
+    for client in &mut clients {
+        let node = client.node();
+        let stored = loop {
+            let stored = write_and_read(client).await;
+            if simulator.now() > began + bound {
+                let seconds = bound.as_secs();
+                let stall = format!("{node} served no write and read within {seconds} s, after {plan}");
+                outcome.violations.push(stall);
+                return Ok(outcome);
+            }
+            match stored {
+                Some(stored) => break stored,
+                None => simulator.sleep(HEARTBEAT).await,
+            }
+        };
+        outcome.written += 1;
+        if !acknowledged.iter().all(|pair| stored.contains(pair)) {
+            outcome
+                .violations
+                .push(format!("{node} lacks an acknowledged value, after {plan}"));
+        }
+    }
+    Ok(outcome)
+}
+
+/// Writes a small value, and then reads all keys with their values.
+async fn write_and_read(client: &mut SimClient) -> Option<Vec<(Bytes, Bytes)>> {
+    if !put(client, "small".into(), "value".into()).await {
+        return None;
+    }
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        ..RangeRequest::default()
+    };
+    match client.call(Call::Range(all), PATIENCE).await {
+        Ok(Response::Range(range)) => Some(range.kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()),
+        _ => None,
+    }
+}
+
+/// Returns true if the write was acknowledged.
+async fn put(client: &mut SimClient, key: Bytes, value: Bytes) -> bool {
+    let request = PutRequest {
+        key,
+        value,
+        ..PutRequest::default()
+    };
+    client.connect(PATIENCE).await.is_ok() && client.call(Call::Put(request), PATIENCE).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_cluster_makes_progress() {
+        for seed in 1..=8 {
+            let outcome = run(seed, Defects::new(), None).expect("runs");
+            assert_eq!(outcome.violations, [""; 0], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn finds_fixed_append_deadline() {
+        let stalls = |seed| {
+            let outcome = run(seed, Defects::new(), Some(TimingDefect::FixedAppendDeadline)).expect("runs");
+            outcome.violations.iter().any(|text| text.contains("served no write"))
+        };
+        assert!((1..=8).any(stalls));
+    }
+
+    #[test]
+    fn seed_determines_outcome() {
+        assert_eq!(run(3, Defects::new(), None), run(3, Defects::new(), None));
+    }
+}
