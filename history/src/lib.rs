@@ -41,6 +41,8 @@ pub mod operation;
 #[doc(hidden)]
 pub mod output;
 #[doc(hidden)]
+pub mod phantom;
+#[doc(hidden)]
 pub mod picture;
 #[doc(hidden)]
 pub mod reason;

@@ -109,7 +109,11 @@ fn run(run: &RunSummary, report: &Report) -> String {
 }
 
 fn finding(index: usize, finding: &Finding) -> String {
-    let mut text = format!("### {}. {}", index + 1, capitalised(finding.class.title()));
+    let mut text = format!(
+        "### {}. {}",
+        index + 1,
+        capitalised(tribunal_history::phantom::title(finding))
+    );
     if let Some(key) = &finding.key {
         let _ = write!(text, " on {}", escape(key));
     }

@@ -16,7 +16,7 @@ pub enum ConsistencyModel {
     StrongSessionReadAtomic,
     /// A transaction sees everything that its client did or saw before, and everything that those had seen.
     Causal,
-    /// Adya's PL-2.99. It differs from serializability only in predicates, which these histories do not have.
+    /// Adya's PL-2.99. It differs from serializability only in allowing phantoms in the reads of ranges.
     RepeatableRead,
     /// Each read of a counter is between the least and the greatest value that the additions allow.
     CounterBounds,

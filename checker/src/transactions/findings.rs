@@ -1,6 +1,7 @@
 //! Turns anomalies of transactions into findings.
 
 use itertools::Itertools;
+use tribunal_history::phantom::{self, Phantom};
 use tribunal_history::reason::Dependency;
 use tribunal_history::text::{grouped, listed};
 use tribunal_history::time::is_time;
@@ -37,8 +38,11 @@ impl TransactionCheck<'_, '_> {
         let is_one_wrong = !matches!(direct.class, AnomalyClass::LostUpdate | AnomalyClass::IncompatibleOrder);
         let wrong = direct.operations.last().filter(|_| is_one_wrong);
         if let Some(operation) = wrong.and_then(|wrong| self.position(&finding, *wrong)) {
-            let why = direct.class.title().to_owned();
+            let why = phantom::title(&finding).to_owned();
             finding.blocked.push(Blocked { operation, why });
+        }
+        if let Some(phantom) = Phantom::of(&finding) {
+            finding.sentence += &format!(" Anomaly: {}.", phantom.title());
         }
         finding
     }
@@ -145,6 +149,9 @@ impl TransactionCheck<'_, '_> {
                 finding.blocked.push(Blocked { operation, why });
             }
         }
+        finding.sentence = finding
+            .sentence
+            .replacen(cycle.class.title(), phantom::title(&finding), 1);
         finding
     }
 

@@ -132,6 +132,7 @@ impl LongHistory {
     /// Checks the history. `marks` are its events that are not part of operations, from which findings take the faults
     /// and leaders of their time. Returns `None` if the events are needed after all.
     pub fn finish(mut self, marks: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
+        self.recording.allow_phantoms(self.model);
         let check = |recording: &Recording, options: &Options| {
             check_recording(recording, marks, (&self.operations, &[]), self.model, options)
         };

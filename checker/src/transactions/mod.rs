@@ -10,7 +10,9 @@
 //! reads leave the order of versions open, snapshot isolation and serializability need a search (`versions`, `order`),
 //! which has a budget. Everything else takes polynomial time, and usually linear time.
 //!
-//! Left out: predicates, so of G2 there is only G2-item; deletes; registers in which a value is written twice.
+//! A range is a read of each of its keys ([`tribunal_history::phantom`]).
+//!
+//! Left out: other predicates; deletes; registers in which a value is written twice.
 
 use tribunal_history::operation::pair_without_values;
 use tribunal_history::{Event, Operation};
@@ -134,13 +136,9 @@ pub(crate) fn check_under(
 ) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
     let values = Values::in_events(events, &operations);
-    check_recording(
-        &Recording::of(kind, &operations, &values)?,
-        events,
-        (&operations, &values),
-        model,
-        options,
-    )
+    let mut recording = Recording::of(kind, &operations, &values)?;
+    recording.allow_phantoms(model);
+    check_recording(&recording, events, (&operations, &values), model, options)
 }
 
 /// Checks operations as transactions. They may differ from the recorded ones.

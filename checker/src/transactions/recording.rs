@@ -9,11 +9,13 @@
 
 use std::num::NonZeroU32;
 
+use tribunal_history::phantom::RANGE_READ;
 use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::nodes::ended;
 use super::parse::{Kind, Read, Step, Values};
+use crate::consistency::ConsistencyModel;
 use crate::linearizability::QuickMap;
 use crate::spec::{Fields, ParseOperation};
 
@@ -25,6 +27,8 @@ pub(super) struct Recording {
     /// The index of the first step of each operation, and the number of all steps.
     pub begins: Vec<u32>,
     steps: Vec<PackedStep>,
+    /// The indexes of the steps that read their key as part of a range.
+    range_reads: Vec<u32>,
     /// Values that were written, and those that were read unless they are in [`Key::longest`].
     values: Vec<Value>,
     /// The number of each key. Transactions with different `"key"` fields concern different objects, whatever the keys
@@ -78,6 +82,7 @@ impl Recording {
             keys: Vec::new(),
             begins: vec![0],
             steps: Vec::new(),
+            range_reads: Vec::new(),
             values: Vec::new(),
             numbers: QuickMap::default(),
             small_numbers: Vec::new(),
@@ -136,6 +141,8 @@ impl Recording {
             if writes {
                 content = StepContent::Write(self.values.len() as u32);
                 self.values.push(value.to_value());
+            } else if value.as_text() == Some(RANGE_READ) {
+                self.range_reads.push(self.steps.len() as u32);
             }
             self.steps.push(PackedStep { key, content });
         }
@@ -218,6 +225,26 @@ impl Recording {
                 }
             }
         }
+    }
+
+    /// Removes the reads that a model does not protect. Repeatable read protects the rows that a range returns, but not the
+    /// absence of the others.
+    pub fn allow_phantoms(&mut self, model: ConsistencyModel) {
+        if model != ConsistencyModel::RepeatableRead {
+            return;
+        }
+
+        let mut absent = std::mem::take(&mut self.range_reads);
+        absent.retain(|step| matches!(self.steps[*step as usize].content, StepContent::Prefix(0)));
+        for begin in &mut self.begins {
+            *begin -= absent.partition_point(|step| step < begin) as u32;
+        }
+        let mut indexes = 0..;
+        self.steps.retain(|_| {
+            indexes
+                .next()
+                .is_some_and(|index| absent.binary_search(&index).is_err())
+        });
     }
 
     /// Returns the number of different `"key"` fields.

@@ -4,6 +4,7 @@ mod against_brute_force;
 mod elle;
 mod history;
 mod named;
+mod phantoms;
 mod sessions;
 mod visibility;
 mod weak_definitions;

@@ -297,6 +297,10 @@ fn with_keywords(value: Value) -> Value {
         Value::List(mut steps) if steps.iter().all(is_step) => {
             for step in &mut steps {
                 if let Value::List(step) = step {
+                    // Elle would take the marker of a range for a value that was read.
+                    if step[0].as_name() == Some("r") && step[2].as_text() == Some(crate::phantom::RANGE_READ) {
+                        step[2] = Value::Null;
+                    }
                     step[0] = Value::Literal(format!(":{}", step[0].as_name().unwrap_or_default()));
                 }
             }

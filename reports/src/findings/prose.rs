@@ -45,8 +45,12 @@ pub(super) fn title(finding: &Finding) -> String {
             let first = finding.sentence.split(". ").next().unwrap_or_default();
             words::clip(first.trim_end_matches('.'), SUMMARY_CHARS_MAX)
         }
-        (class, Some(key)) => format!("{} on key {}", class.title(), words::clip(key, 40)),
-        (class, None) => class.title().to_owned(),
+        (_, Some(key)) => format!(
+            "{} on key {}",
+            tribunal_history::phantom::title(finding),
+            words::clip(key, 40)
+        ),
+        (_, None) => tribunal_history::phantom::title(finding).to_owned(),
     }
 }
 

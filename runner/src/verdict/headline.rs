@@ -80,7 +80,7 @@ pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> Str
 
 /// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
 pub(crate) fn of_finding(finding: &Finding) -> String {
-    let title = finding.class.title();
+    let title = tribunal_history::phantom::title(finding);
     let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
     let key = finding.key.as_ref().map(|key| format!("key {key}"));
     match (model.map(ConsistencyModel::violated), finding.class) {
