@@ -53,6 +53,9 @@ fn misplaced_url_is_rejected_without_password() {
             URL,
             "mysql://app:1/' hunter@127.0.0.1:1",
             "jdbc:mysql://127.0.0.1:1/a?password=hunter",
+            "host=127.0.0.1 port=1 password='a hunter'",
+            "app:hunter@tcp(127.0.0.1:1)/a",
+            "postgres://app;hunter@127.0.0.1:1",
         ] {
             error_of(directory.path(), words, url);
         }
@@ -69,6 +72,7 @@ fn error_in_file_omits_password() {
         ("campaign file.toml", "[[runs]]\nurl = ['URL', 'URL']"),
         ("campaign file.toml", "[[runs]]\nsystem = 'URL'"),
         ("campaign file.toml", "[[runs]]\nsystem = ['a.toml:url=URL', 'builtin']"),
+        ("campaign file.toml", "[[runs]]\nsystem = 'postgres:url=URL'"),
         ("campaign file.toml", "runs = 'URL'"),
         ("run --system file.toml", "client = 'URL'"),
         (

@@ -19,15 +19,16 @@ mod sql;
 mod url;
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tribunal_maelstrom::Body;
 
-pub use self::redact::{has_secret, redact_argument, redact_message};
+pub use self::redact::{has_secret, redact_argument, redact_message, without_secrets};
 pub use self::run::{BuiltInClient, StatementSink};
-pub use self::url::{Secret, Url, UrlError, without_secrets};
+pub use self::url::{Secret, Url, UrlError};
 
 /// The clients in this build.
 pub static APIS: &[&Api] = &[
@@ -145,6 +146,10 @@ impl Isolation {
     }
 }
 
+/// A function that returns the value of an environment variable.
+#[cfg(feature = "net")]
+type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 /// A function that connects to the client port of a node.
 pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, io::Result<TcpStream>> + Send + Sync>;
 
@@ -180,8 +185,13 @@ impl fmt::Debug for Endpoint {
 
 /// The servers of one run.
 pub trait Service: Send + Sync {
-    /// Checks the login and the permissions without changing anything. Returns the server's name and version.
+    /// Checks the login and the permissions, and leaves nothing behind. Returns the server's name and version.
     fn check(&self) -> BoxFuture<'_, Result<String, ClientError>>;
+
+    /// Returns the time of a round trip to the primary, if [`Service::check`] has measured it.
+    fn round_trip(&self) -> Option<Duration> {
+        None
+    }
 
     /// Finds out what the server supports, and creates what the run needs. It is safe to repeat.
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>>;
@@ -208,6 +218,11 @@ pub trait Connection: Send {
     /// Returns false if the next request needs a new connection.
     fn is_open(&self) -> bool;
 
+    /// Returns true if the call that did not finish can have no effect, once the connection is dropped.
+    fn is_harmless_to_abandon(&self) -> bool {
+        false
+    }
+
     /// Returns the statements that were sent since the last call of this method.
     fn take_statements(&mut self) -> Vec<String> {
         Vec::new()
@@ -225,6 +240,23 @@ pub struct Setup {
     pub notes: Vec<String>,
     /// The optional functions of the workload that the run does without.
     pub unsupported: Vec<&'static str>,
+    /// Lines that the user should see when the run starts, such as the names of its tables.
+    pub notices: Vec<String>,
+    /// True if transactions can read ranges of keys.
+    pub has_ranges: bool,
+    /// True if the server may reject a conditional write only when its condition is false.
+    pub has_exact_conditions: bool,
+    /// Present if some read-only transactions run on replicas.
+    pub replica_reads: Option<ReplicaReads>,
+}
+
+/// The replicas of a run, whose reads may be stale.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaReads {
+    /// For each endpoint, true if it is a replica.
+    pub is_replica: Vec<bool>,
+    /// The consistency model of the transactions that run on primaries.
+    pub primary_consistency: &'static str,
 }
 
 /// The reason why a server cannot be used. No variant contains a secret.

@@ -1,19 +1,40 @@
-//! Finds and removes the secrets of URLs inside other text. The URLs may be invalid, and of any scheme.
+//! Finds and removes the secrets of connection strings inside other text. They may be invalid, and of any scheme.
 
-use crate::url::{is_secret_parameter, without_secrets};
+use crate::url::{Url, is_go_dsn, is_secret_parameter, keyword_value};
 
-/// Returns true if the text has a URL that may contain a password or a key.
+/// The keywords of passwords in libpq's and .NET's connection strings.
+const SECRET_KEYWORDS: [&str; 3] = ["password", "sslpassword", "pwd"];
+
+/// Returns true if the text has a connection string that may contain a password or a key.
 pub fn has_secret(text: &str) -> bool {
-    text.split("://")
-        .skip(1)
-        .any(|rest| has_password(rest) || has_secret_parameter(rest))
+    let mut urls = text.split("://").skip(1);
+    urls.any(|rest| has_password(rest) || has_secret_parameter(rest))
+        || find_secret_keyword(text).is_some()
+        || has_dsn_password(text)
+}
+
+fn has_dsn_password(text: &str) -> bool {
+    let login = text.rsplit_once('@').map_or("", |(login, _)| login);
+    is_go_dsn(text) && login.contains([':', ';'])
+}
+
+/// Returns the position after the `=` of the first keyword that is followed by a password.
+fn find_secret_keyword(text: &str) -> Option<usize> {
+    text.match_indices('=').map(|(at, _)| at + 1).find(|after| {
+        let before = text[..after - 1].trim_end();
+        let separators = [' ', '\t', '\n', ';', '"', '\'', '`', '='];
+        let keyword = before.rsplit(separators).next().unwrap_or_default();
+        SECRET_KEYWORDS
+            .iter()
+            .any(|secret| keyword.eq_ignore_ascii_case(secret))
+    })
 }
 
 fn has_password(after_scheme: &str) -> bool {
     // The `@` before the digest of an image ends no login.
     let text = after_scheme.split("@sha256:").next().unwrap_or_default();
     if let Some((login, _)) = text.rsplit_once('@') {
-        return login.contains(':');
+        return login.contains([':', ';']);
     }
 
     // In a URL that was truncated before its `@`, the password is in the place of the port.
@@ -33,6 +54,45 @@ pub(crate) fn has_secret_parameter(text: &str) -> bool {
         .any(|(name, _)| is_secret_parameter(name))
 }
 
+/// Returns a word of a command line without the secrets of the connection string that it may end with, as `--url=URL`
+/// does. Of an invalid one, only the start remains.
+pub fn without_secrets(word: &str) -> String {
+    if !word.contains("://") && !has_secret(word) {
+        return word.to_owned();
+    }
+
+    let flag = word.split_inclusive('=').next().filter(|flag| is_flag(flag));
+    let (flag, text) = word.split_at(flag.map_or(0, str::len));
+    if let Ok(url) = text.parse::<Url>()
+        && !is_assignment_of_url(text)
+    {
+        return format!("{flag}{url}");
+    }
+
+    let Some((before, _)) = text.split_once("://").filter(|(before, _)| !has_secret(before)) else {
+        let start = find_secret_keyword(text).filter(|_| !has_dsn_password(text));
+        return format!("{flag}{}...", &text[..start.unwrap_or(0)]);
+    };
+    // The URL may be the end of a longer text, such as an option of a system.
+    let lead = before.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == '+');
+    match text[lead.len()..].parse::<Url>() {
+        _ if has_dsn_password(text) && lead.contains(':') => format!("{flag}..."),
+        Ok(url) => format!("{flag}{lead}{url}"),
+        Err(_) => format!("{flag}{before}://..."),
+    }
+}
+
+fn is_flag(text: &str) -> bool {
+    let name = text.strip_prefix('-').and_then(|text| text.strip_suffix('='));
+    name.is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
+}
+
+/// Returns true for `name=URL`, which would also parse as a keyword and its value.
+fn is_assignment_of_url(text: &str) -> bool {
+    let before = text.split_once("://").map(|(before, _)| before);
+    before.is_some_and(|before| before.contains('=') && !before.contains([' ', ':']) && !has_secret(before))
+}
+
 /// Returns one argument of a command without its secrets. An argument that has none stays exactly as it is.
 pub fn redact_argument(argument: &str) -> String {
     match has_secret(argument) {
@@ -41,8 +101,19 @@ pub fn redact_argument(argument: &str) -> String {
     }
 }
 
-/// Returns a message without the secrets of the URLs that it quotes. A URL ends at white space.
-pub fn redact_message(message: &str) -> String {
+/// Returns a message without the secrets of the connection strings that it quotes. A URL ends at white space.
+pub fn redact_message(mut message: &str) -> String {
+    let mut redacted = String::new();
+    while let Some(start) = find_secret_keyword(message) {
+        let (before, value) = message.split_at(start);
+        let (before, equals_sign) = before.split_at(start - 1);
+        redacted.extend([&redact_words(before), equals_sign, "..."]);
+        message = keyword_value(value).map_or("", |(_, rest)| rest);
+    }
+    redacted + &redact_words(message)
+}
+
+fn redact_words(message: &str) -> String {
     let words = message.split_inclusive(char::is_whitespace).map(|word| {
         let bare = word
             .trim_end()
@@ -70,12 +141,15 @@ mod tests {
             "mysql://host/db?user=app;password=QQ",
             "mysql://host/db&password=QQ",
             "mysql://host/db?user=app?password=QQ",
+            "postgres://app;QQ@host/db",
+            "app:QQ@tcp(host:1)/db",
+            "a.toml:url=postgres://app:QQ@host/db",
             "s3://QQ:QQ@bucket",
             "s3://bucket?endpoint=http://app:QQ%40host",
         ] {
             let message = redact_message(&format!("cannot read \"{url}\": no such file"));
             assert!(
-                !message.contains('Q') && message.ends_with("\": no such file"),
+                !message.contains('Q') && message.ends_with(" no such file"),
                 "{message}"
             );
         }

@@ -9,11 +9,39 @@ use tokio::time::timeout;
 
 use crate::{Api, ClientError, Connection, Endpoint, Options, Service, Setup};
 
-/// Time limit for a login, and for its check before the run.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time limit for a login.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time limit for the check before the run, which takes about fifty round trips.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time limit for the setup, and for the removal of the run's data.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The start of the name of every run. Twelve hexadecimal digits follow it.
+pub(crate) const NAME_PREFIX: &str = "tribunal_";
+
+/// Maximum number of other runs that a notice names.
+#[cfg(feature = "net")]
+const LEFTOVERS_SHOWN: usize = 5;
+
+/// Returns a notice about the tables or objects among `names` that belong to other runs than `own`.
+#[cfg(feature = "net")]
+pub(crate) fn leftovers_notice<'a>(kind: &str, own: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let runs = names.filter_map(|name| name.get(..NAME_PREFIX.len() + 12));
+    let runs = runs.filter(|run| {
+        let digits = run.strip_prefix(NAME_PREFIX);
+        *run != own && digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    });
+    let runs = std::collections::BTreeSet::from_iter(runs);
+
+    let mut shown = Vec::from_iter(runs.iter().take(LEFTOVERS_SHOWN).map(|run| format!("{run}*")));
+    shown.extend((runs.len() > LEFTOVERS_SHOWN).then(|| "and more".to_owned()));
+    (!runs.is_empty()).then(|| {
+        let shown = shown.join(", ");
+        format!("found {kind} of other runs: {shown}; a killed run leaves them, so remove them if no run is active")
+    })
+}
 
 /// Receives a client's number and the statements of its current operation.
 pub type StatementSink = Box<dyn Fn(u32, Vec<String>) + Send + Sync>;
@@ -33,7 +61,7 @@ impl BuiltInClient {
     pub fn new(api: &'static Api, options: Options, statements: Option<StatementSink>) -> Self {
         // Not from the seed: two runs with one seed may use the same server at the same time.
         let name = format!(
-            "tribunal_{:012x}",
+            "{NAME_PREFIX}{:012x}",
             RandomState::new().hash_one(std::process::id()) >> 16
         );
         Self {
@@ -66,6 +94,11 @@ impl BuiltInClient {
     /// Returns an error if it fails or takes too long.
     pub async fn check(&self) -> Result<String, ClientError> {
         within(CHECK_TIMEOUT, self.service()?.check()).await
+    }
+
+    /// Calls [`Service::round_trip`].
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.service.get()?.round_trip()
     }
 
     /// Calls [`Service::set_up`], and keeps its result.
@@ -104,7 +137,7 @@ impl BuiltInClient {
     /// # Errors
     /// Returns an error if the server does not accept the connection.
     pub async fn connect(&self, endpoint: usize, client: Option<u32>) -> Result<Box<dyn Connection>, ClientError> {
-        within(CHECK_TIMEOUT, self.service()?.connect(endpoint, client)).await
+        within(LOGIN_TIMEOUT, self.service()?.connect(endpoint, client)).await
     }
 
     /// Calls [`Service::overlapping_transactions`].

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minijinja::{Value as TemplateValue, context};
 use serde::Serialize;
 use tribunal_history::AnomalyClass;
+use tribunal_history::phantom::Phantom;
 use tribunal_history::report::RunOutcome;
 
 use crate::html::{self, tone};
@@ -29,6 +30,17 @@ const LEGEND: &str = "A number counts the examples that were found. \
 pub struct IsolationTable {
     /// The levels that were run, from the weakest to the strongest.
     pub levels: Vec<LevelResult>,
+}
+
+/// An [`IsolationTable`] with further rows for phantoms, which its own rows do not count.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct TableWithPhantoms {
+    /// The other rows.
+    #[serde(flatten)]
+    pub table: IsolationTable,
+    /// The phantoms of each level. It is empty if the workload read no ranges.
+    pub phantoms: Vec<BTreeMap<Phantom, Sighting>>,
 }
 
 /// The result of the run at one level.
@@ -68,9 +80,36 @@ impl IsolationTable {
         visible(self.levels.first().map_or("", |level| &level.server))
     }
 
+    /// Returns the table for a terminal, with its legend.
+    pub fn text(&self) -> String {
+        TableWithPhantoms::from(self.clone()).text()
+    }
+
+    /// Returns the page, for a directory two levels below that of all runs.
+    pub fn page(&self) -> String {
+        TableWithPhantoms::from(self.clone()).page()
+    }
+}
+
+impl From<IsolationTable> for TableWithPhantoms {
+    fn from(table: IsolationTable) -> Self {
+        let phantoms = Vec::new();
+        Self { table, phantoms }
+    }
+}
+
+fn cell(sighting: Option<&Sighting>) -> Cell {
+    match sighting {
+        None => ("-".to_owned(), "neutral"),
+        Some(seen) if seen.is_forbidden => (format!("{} forbidden", grouped(seen.count as u64)), "violation"),
+        Some(seen) => (grouped(seen.count as u64), "doubt"),
+    }
+}
+
+impl TableWithPhantoms {
     /// Returns the rows below the names of the levels, each with its title.
     fn rows(&self) -> Vec<(&'static str, Vec<Cell>)> {
-        let row = |title, cell: &dyn Fn(&LevelResult) -> Cell| (title, self.levels.iter().map(cell).collect());
+        let row = |title, cell: &dyn Fn(&LevelResult) -> Cell| (title, self.table.levels.iter().map(cell).collect());
         let mut rows = vec![
             row("promise", &|level| (level.promise.clone(), "")),
             row("verdict", &|level| {
@@ -79,24 +118,30 @@ impl IsolationTable {
             row("committed transactions", &|level| (grouped(level.committed), "")),
         ];
         let seen: BTreeSet<_> = self
+            .table
             .levels
             .iter()
             .flat_map(|level| level.anomalies.keys().copied())
             .collect();
         let others = seen.into_iter().filter(|class| !ALWAYS_LISTED.contains(class));
-        rows.extend(ALWAYS_LISTED.into_iter().chain(others).map(|class| {
-            row(class.title(), &|level| match level.anomalies.get(&class) {
-                None => ("-".to_owned(), "neutral"),
-                Some(seen) if seen.is_forbidden => (format!("{} forbidden", grouped(seen.count as u64)), "violation"),
-                Some(seen) => (grouped(seen.count as u64), "doubt"),
-            })
-        }));
+        let of_class = |class: AnomalyClass| row(class.title(), &|level| cell(level.anomalies.get(&class)));
+        rows.extend(ALWAYS_LISTED.map(of_class));
+        for phantom in Phantom::ALL.into_iter().filter(|_| !self.phantoms.is_empty()) {
+            let cells = self.phantoms.iter().map(|level| cell(level.get(&phantom)));
+            rows.push((phantom.title(), cells.collect()));
+        }
+        rows.extend(others.map(of_class));
         rows
     }
 
     /// Returns the table for a terminal, with its legend.
     pub fn text(&self) -> String {
-        let names = self.levels.iter().map(|level| (level.level.clone(), "")).collect();
+        let names = self
+            .table
+            .levels
+            .iter()
+            .map(|level| (level.level.clone(), ""))
+            .collect();
         let rows: Vec<_> = [("", names)].into_iter().chain(self.rows()).collect();
         let title_width = rows.iter().map(|(title, _)| title.len()).max().unwrap_or(0);
         let width = |column: usize| rows.iter().map(|(_, cells)| cells[column].0.len()).max().unwrap_or(0);
@@ -107,12 +152,13 @@ impl IsolationTable {
                 .collect();
             format!("{title:title_width$}{cells}\n")
         });
-        format!("{}\n\n{}\n{LEGEND}", self.server(), lines.collect::<String>())
+        format!("{}\n\n{}\n{LEGEND}", self.table.server(), lines.collect::<String>())
     }
 
     /// Returns the page, for a directory two levels below that of all runs.
     pub fn page(&self) -> String {
         let levels = self
+            .table
             .levels
             .iter()
             .map(|level| context! { name => level.level.clone(), run => level.run.clone() });
@@ -122,7 +168,7 @@ impl IsolationTable {
         });
         let data = context! {
             style => TemplateValue::from_safe_string(html::STYLE.to_owned()),
-            server => self.server(),
+            server => self.table.server(),
             levels => TemplateValue::from_iter(levels),
             rows => TemplateValue::from_iter(rows),
             legend => LEGEND,

@@ -80,7 +80,11 @@ impl Bucket {
     #[track_caller]
     fn run(&self, parameters: &str, flags: &str, code: i32) -> Report {
         // A run that must fail continues until it does, however slow the machine is.
-        let limit = if code == 1 { "2m --fail-fast" } else { "2s" };
+        let limit = if code == 1 {
+            "2m --fail-fast"
+        } else {
+            "2s --allow-untested swaps,exercised"
+        };
         let run = self.spawn(
             &format!("{KEY}:{SECRET}@"),
             parameters,
@@ -116,7 +120,10 @@ fn assert_no_secret(path: &Path) {
 fn a_correct_bucket_passes_and_is_left_as_it_was() {
     for (mode, workload) in [("versioned", "register"), ("unlisted-versions", "listing")] {
         let Some(bucket) = Bucket::start(mode) else { return };
-        bucket.run("", &format!("-w {workload}"), 0);
+        let report = bucket.run("", &format!("-w {workload}"), 0);
+        let server = report.properties.iter().find(|property| property.id == "server");
+        let has_all_methods = server.is_some_and(|server| !server.detail.contains("not "));
+        assert!(has_all_methods, "{server:?}");
     }
 }
 
@@ -129,6 +136,25 @@ fn ignored_conditions_are_a_violation_unless_they_are_turned_off() {
     bucket.run("", "--concurrency 1 --rate 1000", 1);
     let report = bucket.run("&conditional=off", "--concurrency 1 --rate 1000", 0);
     assert!(report.operations.iter().all(|counts| counts.function != "cas"));
+}
+
+#[test]
+fn wrong_result_of_condition_is_violation() {
+    for (mode, property) in [
+        ("never-matches", "conditions"),
+        ("tombstones", "conditions"),
+        ("ignores-delete", "conditions"),
+        ("matches-absent", "linearizable"),
+        ("ignores-copy", "linearizable"),
+        ("ignores-upload", "linearizable"),
+    ] {
+        let Some(bucket) = Bucket::start(mode) else { return };
+        let report = bucket.run("", "--concurrency 1 --rate 500", 1);
+        assert!(
+            report.findings.iter().any(|finding| finding.property == property),
+            "{mode}"
+        );
+    }
 }
 
 #[test]

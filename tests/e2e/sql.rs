@@ -1,14 +1,17 @@
 //! The built-in SQL clients against real servers: verdicts, cleanup, secrets, and the outcomes of errors.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+mod logins;
 mod replication;
 mod server;
+mod setup;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -112,7 +115,7 @@ fn keeps_its_promises_and_leaves_nothing(server: &Server, promises: [&str; 4]) {
     tribunal(directory, &format!("run --url={url} {weak}"), 1);
     let sql = fs::read_to_string(directory.join("runs/run/latest/findings/1/statements.sql")).unwrap();
     assert!(
-        sql.contains("ISOLATION LEVEL READ COMMITTED") && sql.contains("SELECT val FROM tribunal_"),
+        sql.contains("ISOLATION LEVEL READ COMMITTED") && sql.contains(" FROM tribunal_"),
         "{sql}"
     );
     let report = fs::read_to_string(directory.join("runs/run/latest/report.json")).unwrap();
@@ -140,18 +143,33 @@ fn keeps_its_promises_and_leaves_nothing(server: &Server, promises: [&str; 4]) {
     assert_no_password(directory);
 }
 
-/// Opens the client of a workload, whose first table is `NAME_0`. Its connections are cut right after they have
+/// Sets up the client of a workload, whose first table is `NAME_0`. Its later connections are cut right after they have
 /// delivered a statement that contains `cut_at`.
-fn open(server: &Server, workload: &str, name: &str, cut_at: &'static str) -> Arc<dyn Service> {
+async fn set_up(server: &Server, workload: &str, name: &str, cut_at: &'static str) -> Arc<dyn Service> {
     let url: Url = server.app_url().parse().unwrap();
-    let (api, address) = (Api::of(&url).unwrap(), server.address());
-    let node = Arc::new(move || Box::pin(through_proxy(address.clone(), cut_at)) as _);
+    let api = Api::of(&url).unwrap();
+    let is_set_up = Arc::new(AtomicBool::new(false));
+    let node = Arc::new({
+        let (address, is_set_up) = (server.address(), Arc::clone(&is_set_up));
+        move || {
+            let cut_at = if is_set_up.load(Ordering::SeqCst) {
+                cut_at
+            } else {
+                "never"
+            };
+            Box::pin(through_proxy(address.clone(), cut_at)) as _
+        }
+    });
     let options = Options {
         name: name.to_owned(),
         workload: workload.to_owned(),
         ..Options::default()
     };
-    (api.open)(vec![Endpoint { url, node: Some(node) }], &options).unwrap()
+
+    let service = (api.open)(vec![Endpoint { url, node: Some(node) }], &options).unwrap();
+    service.set_up().await.unwrap();
+    is_set_up.store(true, Ordering::SeqCst);
+    service
 }
 
 #[expect(clippy::disallowed_methods, reason = "the proxy is real")]
@@ -199,8 +217,7 @@ fn add(element: i64) -> Body {
 
 async fn a_cut_is_indeterminate_only_during_the_commit(server: &Server) {
     for (name, cut_at, is_definite, rows) in [("early", "VALUES ('1'", true, ""), ("late", "COMMIT", false, "1\n")] {
-        let service = open(server, "set", name, cut_at);
-        service.set_up().await.unwrap();
+        let service = set_up(server, "set", name, cut_at).await;
         assert_eq!(failure(&*service, add(1)).await.0, is_definite, "{cut_at}");
         assert_eq!(server.sql(&format!("SELECT val FROM {name}_0")), rows);
     }
@@ -216,8 +233,7 @@ async fn postgresql_keeps_its_promises_and_its_errors_are_classified() {
     keeps_its_promises_and_leaves_nothing(&server, promises);
     a_cut_is_indeterminate_only_during_the_commit(&server).await;
 
-    let service = open(&server, "set", "errors", "never");
-    service.set_up().await.unwrap();
+    let service = set_up(&server, "set", "errors", "never").await;
     let at_commit = |statement: &str| {
         server.sql(&format!(
             "CREATE OR REPLACE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {statement}; END$$"
@@ -257,8 +273,7 @@ async fn mariadb_keeps_its_promises_and_its_errors_are_classified() {
     keeps_its_promises_and_leaves_nothing(&server, promises);
     a_cut_is_indeterminate_only_during_the_commit(&server).await;
 
-    let service = open(&server, "append", "errors", "never");
-    service.set_up().await.unwrap();
+    let service = set_up(&server, "append", "errors", "never").await;
     let both = || Body::of_type("txn").with("txn", json!([["append", "a", 1], ["append", "b", 2]]));
     // A lock wait timeout undoes only its statement, so the client must undo the first append.
     server.sql("SET GLOBAL innodb_lock_wait_timeout = 0; INSERT INTO errors_0 VALUES ('a', 'a', '0'), ('b', 'b', '0')");

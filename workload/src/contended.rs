@@ -12,7 +12,8 @@
 //! | 15% | read, compare-and-set, read | any |
 //!
 //! If a client can create and remove keys, a quarter of its sequences instead do one of these to a further key, and then
-//! read it. Only that key is absent more than once, which makes it slower to check than the others.
+//! read it. Some also swap or conditionally remove that key, with a value that may already have been removed or
+//! replaced. Only that key is absent more than once, which makes it slower to check than the others.
 //!
 //! While its requests time out, a client mostly writes to the first key. Otherwise few writes would reach a node that
 //! is cut off, and a write that is applied late or twice would have nothing to overwrite. Such writes land when the
@@ -64,6 +65,11 @@ pub(crate) trait Registers: Generator {
         self.write(key)
     }
 
+    /// Makes a delete that expects the value that this client saw last, or with `is_stale`, the one before that.
+    fn remove_if(&mut self, key: &str, _is_stale: bool) -> Op {
+        self.remove(key)
+    }
+
     /// Returns the share of the writes that delete their key instead.
     fn delete_share(&self) -> f64 {
         0.0
@@ -77,6 +83,20 @@ enum Action {
     Update,
     Create,
     Remove,
+    RemoveIfCurrent,
+    RemoveIfStale,
+}
+
+/// Draws a sequence for the key that clients create and remove.
+fn draw_transient_sequence(rng: &mut ChaCha8Rng) -> &'static [Action] {
+    use Action::{Create, Read, Remove, RemoveIfCurrent, RemoveIfStale, Update};
+    match rng.random_range(0..100) {
+        ..55 => &[Create, Read],
+        55..70 => &[Remove, Read],
+        70..82 => &[Read, Remove, Update, Read],
+        82..91 => &[Read, RemoveIfCurrent, Read],
+        _ => &[Read, Update, RemoveIfStale, Read],
+    }
 }
 
 /// Chooses the operations and keys of another generator.
@@ -153,13 +173,8 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let may_be_transient = self.pending.is_empty() && !self.has_timed_out && self.registers.can_create_and_remove();
         if may_be_transient && rng.random_bool(TRANSIENT_SHARE) {
-            let change = if rng.random_ratio(2, 3) {
-                Action::Create
-            } else {
-                Action::Remove
-            };
             self.key = TRANSIENT_KEY.to_owned();
-            self.pending.extend([change, Action::Read]);
+            self.pending.extend(draw_transient_sequence(rng));
         }
         if self.pending.is_empty() {
             let (key, actions) = self.draw_sequence(rng);
@@ -179,6 +194,8 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
             Some(Action::Update) => self.registers.update(&self.key),
             Some(Action::Create) => self.registers.create(&self.key),
             Some(Action::Remove) => self.registers.remove(&self.key),
+            Some(Action::RemoveIfCurrent) => self.registers.remove_if(&self.key, false),
+            Some(Action::RemoveIfStale) => self.registers.remove_if(&self.key, true),
             Some(Action::Read) | None => self.registers.read(&self.key),
         }
     }

@@ -35,6 +35,7 @@ mod log;
 pub mod maelstrom;
 #[doc(hidden)]
 pub mod messages;
+mod ranges;
 pub mod recorder;
 #[doc(hidden)]
 pub mod register;

@@ -27,12 +27,14 @@ use std::num::NonZeroU32;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
+use tribunal_history::phantom::RANGE_READ;
 use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::contended::Registers;
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
+use crate::ranges::{self, Statement, StepKind};
 use crate::recorder::Completion;
 use crate::rotation::KeyRotation;
 use crate::rpc;
@@ -179,6 +181,8 @@ pub struct Messages {
     values: UniqueValues,
     /// The value of each register as this client last saw it.
     seen: BTreeMap<String, i64>,
+    /// The value that it saw before that.
+    seen_before: BTreeMap<String, i64>,
     /// True if the last dequeue found the queue empty.
     is_empty: bool,
     /// True if a drain has confirmed that the queue is empty.
@@ -202,6 +206,7 @@ impl Messages {
             opening_total: None,
             values: UniqueValues::new(lane),
             seen: BTreeMap::new(),
+            seen_before: BTreeMap::new(),
             is_empty: false,
             is_drained: false,
             defers_drain: false,
@@ -259,6 +264,11 @@ impl Messages {
             let Some([function, Value::Text(key), value]) = step.as_elements() else {
                 continue;
             };
+            if let Some(rotation) = self.rotation.as_ref().filter(|_| key.starts_with('r'))
+                && function.as_text() != Some("r")
+            {
+                rotation.count_range_write();
+            }
             let Some(Ok(number)) = key.strip_prefix('k').map(str::parse::<u64>) else {
                 continue;
             };
@@ -287,7 +297,7 @@ impl Messages {
 
     fn supports(&self, function: &str) -> bool {
         let functions = self.settings.functions.as_ref();
-        let is_default = !["receive", "ack", "create", "remove"].contains(&function);
+        let is_default = !["receive", "ack", "create", "remove", "remove-if"].contains(&function);
         functions.map_or(is_default, |functions| functions.contains(function))
     }
 
@@ -326,32 +336,62 @@ impl Messages {
         self.on_object("transfer", Value::map([("value", moved)]), body.with("amount", amount))
     }
 
-    /// Makes a transaction of these steps, each with an element to append, or none to read.
-    fn txn(&self, steps: &[(String, Option<i64>)]) -> Op {
+    /// Makes a transaction of these steps, each with its key.
+    fn txn(&self, steps: &[(String, StepKind)]) -> Op {
         let write = if self.has_registers { "w" } else { "append" };
-        let word = |value: &Option<i64>| if value.is_some() { write } else { "r" };
-        let input = steps
-            .iter()
-            .map(|(key, value)| Value::List(vec![word(value).into(), key.as_str().into(), (*value).into()]));
-        let sent = steps
-            .iter()
-            .map(|(key, value)| json!([word(value), self.wire_key(key), value]));
-        let body = Body::of_type("txn").with("txn", sent.collect::<Vec<Json>>());
+        let parts = |kind: StepKind| match kind {
+            StepKind::Read => ("r", Value::Null),
+            StepKind::RangeRead => ("r", RANGE_READ.into()),
+            StepKind::Write(value) => (write, value.into()),
+        };
+
+        let mut input = Vec::new();
+        let mut sent: Vec<Json> = Vec::new();
+        for (key, kind) in steps {
+            let (function, value) = parts(*kind);
+            sent.push(json!([function, self.wire_key(key), value]));
+            input.push(Value::List(vec![function.into(), key.as_str().into(), value]));
+        }
         let key = steps.first().map_or("", |(key, _)| key);
-        self.op("txn", key, Value::List(input.collect()), body)
+        self.op("txn", key, Value::List(input), Body::of_type("txn").with("txn", sent))
+    }
+
+    fn any_step(&mut self, rng: &mut ChaCha8Rng) -> (String, StepKind) {
+        let key = self.any_key(rng);
+        match rng.random_bool(1.0 - self.read_share.unwrap_or(0.5)) {
+            true => (key, StepKind::Write(self.values.fresh())),
+            false => (key, StepKind::Read),
+        }
     }
 
     fn any_txn(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let steps: Vec<_> = (0..rng.random_range(1..=STEPS_MAX))
-            .map(|_| {
-                let key = self.any_key(rng);
-                let value = rng
-                    .random_bool(1.0 - self.read_share.unwrap_or(0.5))
-                    .then(|| self.values.fresh());
-                (key, value)
-            })
-            .collect();
+        let range_writes = self.rotation.as_ref().and_then(KeyRotation::range_writes);
+        let Some(keys) = range_writes.and_then(|writes| ranges::draw_range(writes, rng)) else {
+            let steps = Vec::from_iter((0..rng.random_range(1..=STEPS_MAX)).map(|_| self.any_step(rng)));
+            return self.txn(&steps);
+        };
+
+        let mut steps = Vec::new();
+        for statement in ranges::draw_statements(rng) {
+            match statement {
+                Statement::ReadRange => steps.extend(keys.iter().map(|key| (key.clone(), StepKind::RangeRead))),
+                Statement::WriteInRange => {
+                    let key = keys[rng.random_range(0..keys.len())].clone();
+                    steps.push((key, StepKind::Write(self.values.fresh())));
+                }
+                Statement::Other => steps.push(self.any_step(rng)),
+            }
+        }
         self.txn(&steps)
+    }
+
+    /// Notes the value of a register that this client has read or written.
+    fn see(&mut self, key: &str, value: i64) {
+        let before = self
+            .seen
+            .insert(key.to_owned(), value)
+            .filter(|before| *before != value);
+        self.seen_before.extend(before.map(|before| (key.to_owned(), before)));
     }
 
     /// Returns the steps of a transaction with the results of its reads, and with the keys as in the history.
@@ -426,6 +466,16 @@ impl Registers for Messages {
         self.op("remove", key, Value::map([("key", key.into())]), body)
     }
 
+    fn remove_if(&mut self, key: &str, is_stale: bool) -> Op {
+        let seen = if is_stale { &self.seen_before } else { &self.seen };
+        let Some(expect) = seen.get(key).copied().filter(|_| self.supports("remove-if")) else {
+            return self.remove(key);
+        };
+        let input = Value::map([("key", key.into()), ("expect", expect.into())]);
+        let body = Body::of_type("remove-if").with("key", self.wire_key(key));
+        self.op("remove", key, input, body.with("from", expect))
+    }
+
     fn update(&mut self, key: &str) -> Op {
         match self.seen.get(key).copied() {
             Some(expect) if self.supports("cas") => self.swap(key, expect),
@@ -472,7 +522,7 @@ impl Generator for Messages {
                 let body = Body::of_type("read").with("key", self.wire_key(key));
                 self.op("read", key, Value::map([("key", key.into())]), body)
             }
-            Workload::Append => self.txn(&[(key.to_owned(), None)]),
+            Workload::Append => self.txn(&[(key.to_owned(), StepKind::Read)]),
             // The last dequeue found nothing. A drain confirms that the queue is empty, so that missing elements are
             // lost.
             Workload::Queue if self.is_empty && !self.defers_drain => {
@@ -494,7 +544,7 @@ impl Generator for Messages {
                 let body = Body::of_type("write").with("key", self.wire_key(key));
                 self.op("write", key, input, body.with("value", value))
             }
-            Workload::Append => self.txn(&[(key.to_owned(), Some(value))]),
+            Workload::Append => self.txn(&[(key.to_owned(), StepKind::Write(value))]),
             Workload::Counter => {
                 let input = Value::map([("value", 1.into())]);
                 self.on_object("add", input, Body::of_type("add").with("delta", 1))
@@ -540,12 +590,13 @@ impl Generator for Messages {
         };
         match (self.workload, op.function) {
             (Workload::Register, "read") => match reply.output.as_int() {
-                Some(value) => drop(self.seen.insert(op.key.clone(), value)),
+                Some(value) => self.see(&op.key, value),
                 None => drop(self.seen.remove(&op.key)),
             },
             (Workload::Register, _) => {
-                let written = op.input.get("value").and_then(Value::as_int);
-                self.seen.extend(written.map(|value| (op.key.clone(), value)));
+                if let Some(written) = op.input.get("value").and_then(Value::as_int) {
+                    self.see(&op.key, written);
+                }
             }
             (Workload::Queue, "dequeue" | "receive" | "drain") => {
                 let value = match (op.function, &reply.output) {

@@ -6,15 +6,38 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Number of acknowledged writes after which a key is replaced.
 const WRITES_PER_KEY: u64 = 16;
 
+/// The slot that counts the writes in ranges.
+const RANGE_SLOT: u64 = u64::MAX;
+
 /// Replaces a key for all clients at the same moment. They then race to create the new one, which some anomalies need,
 /// such as the write skew of PostgreSQL 12.3. Keys `slot`, `slot + slots` and so on take turns in one slot.
 #[derive(Clone, Debug, Default)]
-pub struct KeyRotation(Arc<Mutex<BTreeMap<u64, u64>>>);
+pub struct KeyRotation {
+    writes: Arc<Mutex<BTreeMap<u64, u64>>>,
+    has_ranges: bool,
+}
 
 impl KeyRotation {
+    /// Creates the rotation of a run. With `has_ranges`, some transactions read ranges of keys.
+    pub fn new(has_ranges: bool) -> Self {
+        let writes = Arc::default();
+        Self { writes, has_ranges }
+    }
+
+    /// Returns the number of acknowledged writes in all ranges, if the run has ranges.
+    pub(crate) fn range_writes(&self) -> Option<u64> {
+        self.has_ranges
+            .then(|| self.writes().get(&RANGE_SLOT).copied().unwrap_or(0))
+    }
+
+    /// Counts an acknowledged write in a range.
+    pub(crate) fn count_range_write(&self) {
+        *self.writes().entry(RANGE_SLOT).or_default() += 1;
+    }
+
     /// Returns the number of acknowledged writes of each slot.
     fn writes(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of the current key of a slot.

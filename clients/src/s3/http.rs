@@ -16,8 +16,8 @@ use hyper_util::rt::TokioIo;
 use super::settings::Bucket;
 use super::sign::Canonical;
 use super::xml;
-use crate::ClientError;
 use crate::net::Stream;
+use crate::{ClientError, Secret};
 
 /// Maximum size of a response. A page of 1,000 versions has less than a megabyte.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -89,19 +89,23 @@ impl Response {
 pub(super) enum RequestError {
     #[error("cannot connect to {0}")]
     NotSent(String),
+    /// A request that precedes the write itself has failed.
+    #[error("cannot prepare the write: {0}")]
+    Unprepared(Box<RequestError>),
     #[error("the connection broke: {0}")]
     Broken(String),
     #[error("the response is invalid: {0}")]
     Invalid(&'static str),
-    #[error("{status} {code}{}{message}", if message.is_empty() { "" } else { ": " })]
-    Status { status: u16, code: String, message: String },
+    /// `code` is as the server sent it, since redacting a short key could change it. Only `text` may be shown.
+    #[error("{status} {text}")]
+    Status { status: u16, code: Secret, text: String },
 }
 
 impl RequestError {
     /// Returns the HTTP status and S3's error code, if the server responded.
     pub fn status(&self) -> Option<(u16, &str)> {
         match self {
-            Self::Status { status, code, .. } => Some((*status, code)),
+            Self::Status { status, code, .. } => Some((*status, code.expose())),
             _ => None,
         }
     }
@@ -142,10 +146,10 @@ impl Http {
         }
         let bucket = &self.bucket;
         let open = async {
-            let socket = bucket.endpoint.dial(&bucket.host, bucket.port).await?;
-            let stream: Stream = match &bucket.tls {
-                Some(tls) => tls.connect(&bucket.host, socket).await?,
-                None => Box::new(socket),
+            let socket: Stream = Box::new(bucket.endpoint.dial(&bucket.host, bucket.port).await?);
+            let stream = match &bucket.tls {
+                Some(tls) => tls.connect(&bucket.host, socket).await?.stream,
+                None => socket,
             };
             let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
             Ok::<_, AnyError>(Link { sender, driver })
@@ -186,8 +190,9 @@ impl Http {
     fn encode(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, RequestError> {
         let bucket = &self.bucket;
         let path = match &request.object {
-            Some(object) => format!("/{}/{}{object}", bucket.name, bucket.prefix),
-            None => format!("/{}", bucket.name),
+            Some(object) => format!("{}/{}{object}", bucket.path, bucket.prefix),
+            None if bucket.path.is_empty() => "/".to_owned(),
+            None => bucket.path.clone(),
         };
         let mut canonical = Canonical {
             method: request.method,
@@ -200,7 +205,7 @@ impl Http {
         if let Some(credentials) = &bucket.credentials {
             canonical.sign(credentials, &bucket.region, jiff::Timestamp::now());
         }
-        if request.method == "PUT" {
+        if matches!(request.method, "PUT" | "POST") {
             // hyper leaves it out for an empty body, which some servers reject.
             canonical
                 .headers
@@ -219,12 +224,22 @@ impl Http {
         })
     }
 
-    fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
-        let field = |name| Some(self.quote(&xml::text(body, name)?));
+    /// Sends a request whose response can have the status 200 and still be an error.
+    pub async fn send_expecting(&mut self, request: Request, result: &str) -> Result<Response, RequestError> {
+        let response = self.send(request).await?;
+        match xml::elements(&response.body, result) {
+            Some(found) if !found.is_empty() => Ok(response),
+            _ => Err(self.status_error(StatusCode::OK, &response.body)),
+        }
+    }
+
+    pub fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
+        let code = xml::text(body, "Code").unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned());
+        let message = xml::text(body, "Message").filter(|message| !message.is_empty());
         RequestError::Status {
             status: status.as_u16(),
-            code: field("Code").unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned()),
-            message: field("Message").unwrap_or_default(),
+            text: self.quote(&message.map_or_else(|| code.clone(), |message| format!("{code}: {message}"))),
+            code: Secret::new(code),
         }
     }
 

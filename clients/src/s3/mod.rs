@@ -2,11 +2,13 @@
 
 mod http;
 mod objects;
+mod probe;
 mod session;
 mod settings;
 mod sign;
 #[cfg(test)]
 mod tests;
+mod writes;
 mod xml;
 
 use std::sync::Arc;
@@ -15,18 +17,18 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use self::http::{Http, Request, RequestError};
+use self::http::{Http, Request};
 use self::objects::PAGE_SIZE_MAX;
-use self::session::Session;
-use self::settings::{Bucket, Environment};
-use crate::{Api, ClientError, Connection, Endpoint, Options, Service, Setup};
+use self::session::{Session, Shared};
+use self::settings::Bucket;
+use crate::{Api, ClientError, Connection, Endpoint, Environment, Options, Service, Setup};
 
 pub(crate) static API: Api = Api {
     name: "s3",
     schemes: &["s3"],
     node_url: "s3://tribunal?endpoint=http://{client}",
     workloads: &[
-        ("register", &["read", "write", "cas", "create", "remove"]),
+        ("register", &["read", "write", "cas", "create", "remove", "remove-if"]),
         ("listing", &["add", "remove", "list"]),
     ],
     rate: 200.0,
@@ -75,6 +77,7 @@ fn open(
         buckets,
         options: options.clone(),
         is_conditional,
+        shared: Arc::default(),
         has_written: AtomicBool::new(false),
         has_versions: AtomicBool::new(false),
     }))
@@ -85,6 +88,7 @@ struct S3 {
     buckets: Vec<Arc<Bucket>>,
     options: Options,
     is_conditional: bool,
+    shared: Arc<Shared>,
     has_written: AtomicBool,
     /// True if the bucket keeps old versions, which the cleanup must delete one by one.
     has_versions: AtomicBool,
@@ -158,35 +162,14 @@ impl S3 {
             ..Setup::default()
         };
         if self.options.workload == "register" {
-            self.probe_conditions(&mut http, &mut setup).await?;
+            let methods = probe::conditions(&mut http, self.is_conditional, &self.shared.uploads, &mut setup).await?;
+            self.shared.methods.get_or_init(|| methods);
+        }
+        if !self.options.owns_servers {
+            setup.notices.extend(http.leftovers(&self.options.name).await);
+            setup.notices.push(format!("objects: {}*", http.bucket.prefix));
         }
         Ok(setup)
-    }
-
-    /// Sends one write of each kind whose condition is false. A server that ignores a condition is still tested, because
-    /// its clients cannot tell; one that rejects the header is not.
-    async fn probe_conditions(&self, http: &mut Http, setup: &mut Setup) -> Result<(), ClientError> {
-        let other_tag = "\"00000000000000000000000000000000\"";
-        for (function, header, value) in [("cas", "if-match", other_tag), ("create", "if-none-match", "*")] {
-            if !self.is_conditional {
-                setup.unsupported.push(function);
-                setup.notes.push(format!("{header} was not tested"));
-                continue;
-            }
-            let request = Request::object("PUT", PROBE).header(header, value).body(PROBE);
-            let result = http.send(request).await.map(drop);
-            let note = match result.as_ref().map_err(RequestError::status) {
-                Ok(()) => "is ignored; to test without conditional writes, add conditional=off to the URL",
-                Err(Some((412, _))) => "is supported",
-                Err(Some((400 | 501, _))) => {
-                    setup.unsupported.push(function);
-                    "is rejected, and was not tested"
-                }
-                Err(_) => return result.map_err(|error| http.failed("write conditionally", &error)),
-            };
-            setup.notes.push(format!("{header} {note}"));
-        }
-        Ok(())
     }
 
     /// Deletes what a listing shows until it is empty, because a write that timed out may arrive in between.
@@ -241,7 +224,10 @@ impl Service for S3 {
         Box::pin(async {
             let mut result = Ok(());
             for endpoint in (0..self.buckets.len()).filter(|_| self.has_written.load(Ordering::SeqCst)) {
-                result = result.and(self.clean(&mut self.http(endpoint)).await);
+                let mut http = self.http(endpoint);
+                let aborted = http.abort_uploads(&self.shared.uploads).await;
+                let aborted = aborted.map_err(|error| http.failed("abort multipart uploads", &error));
+                result = result.and(self.clean(&mut http).await).and(aborted);
             }
             result
         })
@@ -252,7 +238,7 @@ impl Service for S3 {
             let mut http = self.http(endpoint);
             let connected = http.connect().await;
             connected.map_err(|error| ClientError::Server(error.to_string()))?;
-            Ok(Box::new(Session::new(http)) as _)
+            Ok(Box::new(Session::new(http, Arc::clone(&self.shared))) as _)
         })
     }
 }

@@ -7,6 +7,7 @@ use quick_xml::escape::escape;
 
 use super::http::{Http, Request, RequestError};
 use super::xml;
+use crate::run::{NAME_PREFIX, leftovers_notice};
 
 /// Maximum number of pages of one listing, so that a server cannot page endlessly.
 const PAGES_MAX: usize = 1_000;
@@ -39,11 +40,30 @@ impl Http {
 
     /// Returns the key in an entry of a listing, without the run's prefix. Everything that is deleted passes through
     /// here, so a server that ignores the prefix cannot make the client delete other objects.
-    fn own_name(&self, entry: &str) -> Result<String, RequestError> {
+    pub fn own_name(&self, entry: &str) -> Result<String, RequestError> {
         let key = xml::text(entry, "Key").ok_or(NOT_A_LISTING)?;
         let name = key.strip_prefix(&self.bucket.prefix).filter(|name| !name.contains('/'));
         let foreign = RequestError::Invalid("the listing has an object that is not the run's");
         name.map(str::to_owned).ok_or(foreign)
+    }
+
+    /// Returns a notice about the objects of other runs, from one page of a listing.
+    pub async fn leftovers(&mut self, run: &str) -> Option<String> {
+        let directory = self.bucket.prefix.strip_suffix(&format!("{run}-"))?.to_owned();
+        let request = Request::bucket("GET").query("list-type", "2");
+        // The user's permissions may end at the run's own prefix.
+        let page = self
+            .send(request.query("prefix", format!("{directory}{NAME_PREFIX}")))
+            .await
+            .ok()?;
+
+        let entries = xml::elements(&page.body, "Contents")?;
+        let keys = Vec::from_iter(entries.iter().filter_map(|entry| xml::text(entry, "Key")));
+        leftovers_notice(
+            "objects",
+            run,
+            keys.iter().filter_map(|key| key.strip_prefix(&directory)),
+        )
     }
 
     /// Deletes an object. It need not exist.
@@ -87,11 +107,7 @@ impl Http {
         // The status is 200 even if no version was deleted.
         let result = self.send(request.body(body)).await?.body;
         match xml::text(&result, "Code") {
-            Some(code) => Err(RequestError::Status {
-                status: 200,
-                code: self.quote(&code),
-                message: "a version was not deleted".to_owned(),
-            }),
+            Some(_) => Err(self.status_error(hyper::StatusCode::OK, &result)),
             None => Ok(objects.len()),
         }
     }

@@ -5,17 +5,22 @@
 //! | `read`, `write`, `remove` | `GET`, `PUT`, `DELETE` |
 //! | `cas` | `PUT` with `If-Match` |
 //! | `create` | `PUT` with `If-None-Match: *` |
+//! | `remove-if` | `DELETE` with `If-Match` |
 //! | `add`, `list` | `PUT`, `ListObjectsV2` |
+//!
+//! Some writes are copies or multipart uploads instead, if the server supports them with their condition.
 //!
 //! An ETag is often a hash of the content. It identifies one write here only because the workloads write unique values.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tribunal_maelstrom::{Body, ErrorCode, Value};
 
 use super::http::{Http, Request, RequestError, Response};
 use super::objects::PAGE_SIZE_MAX;
+use super::writes::{Condition, Method, OpenUploads};
 use crate::Connection;
 
 /// The start of the names of the objects in `listing`.
@@ -24,19 +29,65 @@ const ELEMENT: &str = "element-";
 /// The page size of every other listing. It is small, so that continuation is tested too.
 const SHORT_PAGE: u32 = 16;
 
+/// The number of ETags that are kept for each object.
+const TAGS_MAX: usize = 64;
+
+/// One write in this many uses each of the other methods. They take several requests.
+const OTHER_METHOD_PERIOD: u64 = 12;
+
+/// The state that the connections of a run share. A connection does not outlive a rejected write.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The recent values of each object with their ETags. They remain after a delete, so that old ones are tried too.
+    tags: Mutex<HashMap<String, VecDeque<(Value, String)>>>,
+    /// The other methods that the server supports, each with the header of a condition or with none.
+    pub methods: OnceLock<Vec<(Method, Option<&'static str>)>>,
+    pub uploads: OpenUploads,
+}
+
+impl Shared {
+    fn tags(&self) -> MutexGuard<'_, HashMap<String, VecDeque<(Value, String)>>> {
+        self.tags.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tag(&self, name: &str, value: &Value) -> Option<String> {
+        let tags = self.tags();
+        let found = tags.get(name)?.iter().find(|(own, _)| own == value);
+        found.map(|(_, tag)| tag.clone())
+    }
+
+    fn remember(&self, name: &str, value: &Value, response: &Response) {
+        let Some(tag) = response.header("etag") else { return };
+        let mut tags = self.tags();
+        let recent = tags.entry(name.to_owned()).or_default();
+        recent.retain(|(own, _)| own != value);
+        recent.push_front((value.clone(), tag.to_owned()));
+        recent.truncate(TAGS_MAX);
+    }
+
+    /// Chooses the method of a write from its value, which is unique.
+    fn method(&self, value: &Value, condition: Option<&Condition>) -> Method {
+        // The values of one client are evenly spaced, so they are scrambled first.
+        let scrambled = value.as_u64().unwrap_or(0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+        let drawn = Method::OTHERS.get((scrambled % OTHER_METHOD_PERIOD) as usize).copied();
+        let header = condition.map(|condition| condition.header);
+        let is_supported = |method: &Method| self.methods.get().is_some_and(|all| all.contains(&(*method, header)));
+        drawn.filter(is_supported).unwrap_or(Method::Put)
+    }
+}
+
 /// The connection of one client.
 pub(super) struct Session {
     http: Http,
-    /// The value and the ETag of each object as this connection last saw it.
-    seen: HashMap<String, (Value, String)>,
+    shared: Arc<Shared>,
     has_short_pages: bool,
 }
 
 /// Returns the error response for a request that may have changed the bucket.
 fn write_error(error: RequestError) -> Body {
     let code = match (&error, error.status()) {
-        (RequestError::NotSent(_), _) => ErrorCode::TEMPORARILY_UNAVAILABLE,
-        (_, Some((412, _))) => ErrorCode::PRECONDITION_FAILED,
+        (RequestError::NotSent(_) | RequestError::Unprepared(_), _) => ErrorCode::TEMPORARILY_UNAVAILABLE,
+        (_, Some((412, _) | (200, "PreconditionFailed"))) => ErrorCode::PRECONDITION_FAILED,
         (_, Some((409, "ConditionalRequestConflict"))) => ErrorCode::TXN_CONFLICT,
         (_, Some((404, "NoSuchKey"))) => ErrorCode::KEY_DOES_NOT_EXIST,
         (_, Some((403 | 404, _))) => ErrorCode::MALFORMED_REQUEST,
@@ -57,10 +108,10 @@ fn read_error(error: RequestError) -> Body {
 }
 
 impl Session {
-    pub fn new(http: Http) -> Self {
+    pub fn new(http: Http, shared: Arc<Shared>) -> Self {
         Self {
             http,
-            seen: HashMap::new(),
+            shared,
             has_short_pages: false,
         }
     }
@@ -72,20 +123,25 @@ impl Session {
             Value::String(key) => key.replace('/', "-"),
             _ => format!("{ELEMENT}{}", field("element")),
         };
-        let (response, put) = (Body::of_type(&format!("{kind}_ok")), Request::object("PUT", &name));
+        let response = Body::of_type(&format!("{kind}_ok"));
         match kind {
             "read" => return Ok(response.with("value", self.get(&name).await?)),
             "list" => return Ok(response.with("value", self.list().await?)),
-            "write" => self.put(&name, put, field("value")).await?,
-            "create" => {
-                self.put(&name, put.header("if-none-match", "*"), field("value"))
-                    .await?
-            }
+            "write" => self.write(&name, &field("value"), None).await?,
+            "create" => self.write(&name, &field("value"), Some(&Condition::absent())).await?,
             "cas" => {
-                let tag = self.tag_of(&name, &field("from")).await?;
-                self.put(&name, put.header("if-match", tag), field("to")).await?;
+                let condition = self.condition(&name, &field("from")).await?;
+                self.write(&name, &field("to"), Some(&condition)).await?;
             }
-            "add" => drop(self.http.send(put.body("element")).await.map_err(write_error)?),
+            "remove-if" => {
+                let condition = self.condition(&name, &field("from")).await?;
+                let request = Request::object("DELETE", &name).condition(Some(&condition));
+                self.http.send(request).await.map_err(write_error)?;
+            }
+            "add" => {
+                let request = Request::object("PUT", &name).body("element");
+                self.http.send(request).await.map_err(write_error)?;
+            }
             "remove" => self.http.delete(&name).await.map_err(write_error)?,
             // The bucket may not exist yet.
             "ready" => match self.http.list(ELEMENT, PAGE_SIZE_MAX).await {
@@ -103,36 +159,35 @@ impl Session {
             .map_or_else(|_| self.http.quote(text).into(), Value::from)
     }
 
-    fn remember(&mut self, name: &str, value: Value, response: &Response) {
-        match response.header("etag") {
-            Some(tag) => self.seen.insert(name.to_owned(), (value, tag.to_owned())),
-            None => self.seen.remove(name),
-        };
-    }
-
     async fn get(&mut self, name: &str) -> Result<Value, Body> {
         let response = self.http.send(Request::object("GET", name)).await.map_err(read_error)?;
         let value = self.value(&response.body);
-        self.remember(name, value.clone(), &response);
+        self.shared.remember(name, &value, &response);
         Ok(value)
     }
 
-    async fn put(&mut self, name: &str, request: Request, value: Value) -> Result<(), Body> {
-        let response = self.http.send(request.body(value.to_string())).await;
-        self.remember(name, value, &response.map_err(write_error)?);
+    async fn write(&mut self, name: &str, value: &Value, condition: Option<&Condition>) -> Result<(), Body> {
+        let method = self.shared.method(value, condition);
+        let content = value.to_string();
+        let written = self.http.write(method, name, &content, condition, &self.shared.uploads);
+        let response = written.await.map_err(write_error)?;
+        // The other methods have the ETag in their body. The next read provides it.
+        if method == Method::Put {
+            self.shared.remember(name, value, &response);
+        }
         Ok(())
     }
 
-    /// Returns the ETag that the object has with this value. Reads the object only if the ETag is not known, so that
-    /// the server does the comparing.
-    async fn tag_of(&mut self, name: &str, value: &Value) -> Result<String, Body> {
-        if self.seen.get(name).is_none_or(|(seen, _)| seen != value) && self.get(name).await? != *value {
+    /// Returns the condition that the object has this value. Reads the object only if the ETag is not known, so that the
+    /// server does the comparing.
+    async fn condition(&mut self, name: &str, value: &Value) -> Result<Condition, Body> {
+        if self.shared.tag(name, value).is_none() && self.get(name).await? != *value {
             return Err(Body::error(
                 ErrorCode::PRECONDITION_FAILED,
-                "the object has another value",
+                "a read returned another value",
             ));
         }
-        let tag = self.seen.get(name).map(|(_, tag)| tag.clone());
+        let tag = self.shared.tag(name, value).map(Condition::matches);
         tag.ok_or_else(|| Body::error(ErrorCode::NOT_SUPPORTED, "the server returns no ETag"))
     }
 

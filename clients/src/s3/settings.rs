@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::net::{Tls, Verification, read_file};
-use crate::{ClientError, Endpoint, Secret, Url};
+use crate::net::{Tls, TlsOptions, read_file};
+use crate::{ClientError, Endpoint, Environment, Secret, Url};
 
 const DEFAULT_REGION: &str = "us-east-1";
 const URL_FORM: &str = "s3://BUCKET/PREFIX?endpoint=http://HOST:PORT";
@@ -26,6 +26,8 @@ pub(super) struct Bucket {
     pub authority: String,
     pub tls: Option<Tls>,
     pub name: String,
+    /// The path of the bucket, without a final slash.
+    pub path: String,
     /// The start of the name of every object of the run.
     pub prefix: String,
     pub region: String,
@@ -33,14 +35,18 @@ pub(super) struct Bucket {
     pub credentials: Option<Credentials>,
 }
 
-/// A function that returns the value of an environment variable.
-pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
-
 impl Bucket {
     /// Reads the settings for the run with this name.
     pub fn new(endpoint: Endpoint, run: &str, environment: Environment<'_>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
-        url.accept_only(&["endpoint", "region", "profile", "ca_bundle", "conditional"])?;
+        url.accept_only(&[
+            "endpoint",
+            "region",
+            "profile",
+            "ca_bundle",
+            "conditional",
+            "addressing_style",
+        ])?;
         if url.host.is_empty() || url.port.is_some() {
             return Err(invalid(format!("an S3 URL names the bucket first, as in {URL_FORM}")));
         }
@@ -54,15 +60,40 @@ impl Bucket {
         // There is no default, so that a forgotten setting cannot send a test to a cloud.
         let address = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url");
         let address = address.ok_or_else(|| invalid(format!("set AWS_ENDPOINT_URL, or use the form {URL_FORM}")))?;
-        let is_plain = |address: &Url| address.path.is_empty() && address.user.is_none() && !address.host.is_empty();
+        let is_plain =
+            |address: &Url| address.parameters().next().is_none() && address.user.is_none() && !address.host.is_empty();
         let address = address.parse::<Url>().ok().filter(is_plain);
         let address = address.filter(|address| ["http", "https"].contains(&address.scheme.as_str()));
-        let address =
-            address.ok_or_else(|| invalid("the endpoint must be http://HOST[:PORT] or https://HOST[:PORT]"))?;
+        let mut address =
+            address.ok_or_else(|| invalid("the endpoint must be http://HOST[:PORT][/PATH], or that with https"))?;
+
+        let mut path = String::from_iter(
+            address
+                .path
+                .split('/')
+                .filter(|part| !part.is_empty())
+                .flat_map(|part| ["/", part]),
+        );
+        match url.parameter("addressing_style") {
+            None | Some("path") => path.extend(["/", &url.host]),
+            Some("virtual") if address.host.parse::<std::net::IpAddr>().is_err() => {
+                address.host.insert_str(0, &format!("{}.", url.host))
+            }
+            Some(_) => {
+                return Err(invalid(
+                    "`addressing_style` must be path, or virtual if the endpoint has a host name",
+                ));
+            }
+        }
+
         let (usual_port, tls) = match address.scheme.as_str() {
             "https" => {
                 let roots = setting("ca_bundle", &["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from);
-                (443, Some(Tls::new(Verification::Full, roots.as_deref(), None)?))
+                let options = TlsOptions {
+                    roots,
+                    ..TlsOptions::default()
+                };
+                (443, Some(Tls::new(&options)?))
             }
             _ => (80, None),
         };
@@ -86,6 +117,7 @@ impl Bucket {
             port,
             tls,
             name: url.host.clone(),
+            path,
             // No slash follows the name, because some servers would keep a directory for it.
             prefix: directory.chain([run]).collect::<Vec<_>>().join("/") + "-",
             region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),

@@ -13,6 +13,11 @@ use super::settings::Credentials;
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
 
+/// Encodes the path of an object.
+pub(super) fn encode_path(path: &str) -> String {
+    utf8_percent_encode(path, IN_PATH).to_string()
+}
+
 /// A request in the canonical form, which is both signed and sent.
 pub(super) struct Canonical<'a> {
     pub method: &'a str,
@@ -28,8 +33,7 @@ impl Canonical<'_> {
     pub fn target(&self) -> (String, String) {
         let pairs = self.query.iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, IN_QUERY)));
-        let path = utf8_percent_encode(self.path, IN_PATH).to_string();
-        (path, pairs.collect::<Vec<_>>().join("&"))
+        (encode_path(self.path), pairs.collect::<Vec<_>>().join("&"))
     }
 
     /// Adds the headers that authenticate the request.

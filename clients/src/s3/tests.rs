@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;
 
 use tribunal_maelstrom::{Body, ErrorCode, json};
@@ -55,8 +55,15 @@ fn bucket(url: &str, variables: &[(&str, &str)]) -> Result<Bucket, ClientError> 
 
 /// Starts a server for one client. Returns its client, and the heads of the requests that it receives.
 fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
+    serve_at(
+        |address| format!("s3://KEY:SECRET@b?endpoint=http://{address}"),
+        responses,
+    )
+}
+
+fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (Http, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("s3://KEY:SECRET@b?endpoint=http://{}", listener.local_addr().unwrap());
+    let url = url(listener.local_addr().unwrap());
     let ((sender, requests), responses) = (mpsc::channel(), responses.to_vec());
     std::thread::spawn(move || {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
@@ -76,6 +83,10 @@ fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
         }
     });
     (Http::new(Arc::new(bucket(&url, &[]).unwrap())), requests)
+}
+
+fn session(http: Http) -> Session {
+    Session::new(http, Arc::default())
 }
 
 fn request(kind: &str) -> Body {
@@ -122,7 +133,7 @@ async fn a_write_fails_definitely_only_if_the_server_says_so() {
     ] {
         for kind in ["write", "create", "remove", "add"] {
             let (http, requests) = serve(std::slice::from_ref(&answer));
-            let response = Session::new(http).call(&request(kind)).await;
+            let response = session(http).call(&request(kind)).await;
             let (code, text) = response.as_error().unwrap();
             assert_eq!(code, expected, "{kind}: {answer}");
             assert!(!text.contains("KEY"), "{text}");
@@ -139,7 +150,7 @@ async fn only_a_missing_key_is_an_absent_value() {
         response(404, ""),
         response(200, "1x"),
     ];
-    let mut session = Session::new(serve(&answers).0);
+    let mut session = session(serve(&answers).0);
     for expected in [20, 11, 11] {
         assert_eq!(
             session.call(&request("read")).await.as_error().unwrap().0,
@@ -150,9 +161,30 @@ async fn only_a_missing_key_is_an_absent_value() {
 }
 
 #[tokio::test]
+async fn error_is_classified_before_redaction() {
+    // The key is a part of the code.
+    let url = |address| format!("s3://Key:y@b?endpoint=http://{address}");
+    let (http, _) = serve_at(url, &[error(404, "NoSuchKey")]);
+    let response = session(http).call(&request("read")).await;
+    let (code, text) = response.as_error().unwrap();
+    assert!(code == ErrorCode::KEY_DOES_NOT_EXIST && !text.contains("Key"), "{text}");
+}
+
+#[test]
+fn endpoint_may_have_path_or_virtual_host() {
+    for (parameters, expected) in [
+        ("endpoint=http://localhost:9/storage/v1/", "localhost:9 /storage/v1/b"),
+        ("endpoint=http://localhost&addressing_style=virtual", "b.localhost "),
+    ] {
+        let bucket = bucket(&format!("s3://b?{parameters}"), &[]).unwrap();
+        assert_eq!(format!("{} {}", bucket.authority, bucket.path), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_connection_is_not_reused_after_a_rejected_write() {
     let (http, _) = serve(&[response(200, ""), error(412, "PreconditionFailed")]);
-    let mut session = Session::new(http);
+    let mut session = session(http);
     for is_open in [true, false] {
         session.call(&request("write")).await;
         assert_eq!(session.is_open(), is_open);
@@ -167,7 +199,7 @@ async fn a_cas_sends_the_tag_of_the_expected_value() {
         error(404, "NoSuchKey"),
         CUT.to_owned(),
     ]);
-    let mut session = Session::new(http);
+    let mut session = session(http);
     for expected in [22, 20, 13] {
         assert_eq!(
             session.call(&request("cas")).await.as_error().unwrap().0,
@@ -193,7 +225,7 @@ async fn a_listing_is_complete_or_fails() {
         listing(&["run-element-2"], None),
     ];
     let (http, requests) = serve(&pages);
-    let listed = Session::new(http).call(&Body::of_type("list")).await;
+    let listed = session(http).call(&Body::of_type("list")).await;
     assert_eq!(listed.get("value"), Some(&json!([1, 2])));
     assert!(requests.iter().last().unwrap().contains("?continuation-token=a%26%2F&"));
     let whole = "<R><IsTruncated>false</IsTruncated><Contents><Key>run-element-1</Key></Contents></R>";
@@ -252,7 +284,7 @@ fn a_mistake_in_the_settings_names_its_remedy() {
         ("s3://b", "set AWS_ENDPOINT_URL"),
         ("s3://localhost:9000/b", "names the bucket first"),
         ("s3://b?endpoint=localhost:9000", "must be http://"),
-        ("s3://b?endpoint=http://localhost/b", "must be http://"),
+        ("s3://b?endpoint=http://127.0.0.1&addressing_style=virtual", "host name"),
         ("s3://b/../c?endpoint=http://localhost", "must not contain"),
         (
             "s3://key@b?endpoint=http://localhost",

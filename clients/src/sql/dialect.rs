@@ -15,7 +15,7 @@ pub(super) struct Dialect {
     pub features: &'static [Feature],
     /// Returns the statements that start a transaction.
     pub begin: fn(Isolation) -> Vec<String>,
-    /// The strongest level that a replica accepts.
+    /// The strongest level at which a replica is read.
     pub replica_level_max: Isolation,
     /// A query that returns `t` or `1` on a server that accepts no writes.
     pub is_read_only: &'static str,
@@ -24,11 +24,13 @@ pub(super) struct Dialect {
     /// Returns a name that two connections share if both may write: that of a multi-primary cluster, or else that of
     /// the server itself.
     pub write_group: Inspect<Option<String>>,
-    /// Queries for the names of the publications that would include a new table.
+    /// Queries for the names of the publications that would include a new table in the schema `{}`.
     pub publications: &'static [&'static str],
     /// Statements about the missing table `{}`. Each one fails without an effect, with one of the `denials` if the
     /// user lacks a permission.
     pub permission_checks: &'static [&'static str],
+    /// An expression for the schema of a table whose name has none.
+    pub current_schema: &'static str,
     /// A statement that makes all commits durable.
     pub flush: &'static str,
     pub identify: Inspect<Product>,
@@ -52,11 +54,24 @@ pub(super) enum Feature {
     Merge,
     ForUpdate,
     Savepoint,
+    Delete,
+    InsertSelect,
+    Sleep,
+    PlannerSettings,
     LockTimeout,
     DeadlockTimeout,
 }
 
 impl Feature {
+    /// The [`Self::PlannerSettings`] that force a bitmap scan and an index scan. Each has its own code for locking.
+    pub const SCAN_SETTINGS: [&str; 2] = [
+        "SET LOCAL enable_seqscan = off; SET LOCAL enable_indexscan = off",
+        "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off",
+    ];
+
+    /// The features with which a row can be inserted or updated.
+    pub const UPSERTS: [Self; 4] = [Self::OnConflict, Self::OnDuplicateKey, Self::Merge, Self::Savepoint];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::OnConflict => "ON CONFLICT",
@@ -64,6 +79,10 @@ impl Feature {
             Self::Merge => "MERGE",
             Self::ForUpdate => "FOR UPDATE",
             Self::Savepoint => "SAVEPOINT",
+            Self::Delete => "DELETE",
+            Self::InsertSelect => "INSERT SELECT",
+            Self::Sleep => "pg_sleep",
+            Self::PlannerSettings => "planner settings",
             Self::LockTimeout => "lock_timeout",
             Self::DeadlockTimeout => "deadlock_timeout",
         }
@@ -109,6 +128,10 @@ pub(super) struct Product {
     pub is_known: bool,
     /// The promise of each of [`Isolation::ALL`].
     pub promises: [Promise; 4],
+    /// True if a primary may not have the writes that another one has acknowledged yet.
+    pub has_stale_primaries: bool,
+    /// True if a known bug lets a savepoint make the replicas diverge.
+    pub diverges_after_savepoints: bool,
 }
 
 impl Product {
@@ -120,6 +143,12 @@ impl Product {
             name,
             is_known: false,
             promises: [ReadUncommitted, ReadCommitted, ReadCommitted, Serializable],
+            has_stale_primaries: false,
+            diverges_after_savepoints: false,
         }
+    }
+
+    pub fn promise(&mut self, level: Isolation, promise: Promise) {
+        self.promises[level as usize] = promise;
     }
 }

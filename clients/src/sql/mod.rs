@@ -1,8 +1,10 @@
 //! The SQL clients. `service` prepares a server, `session` runs transactions, and `statements` writes their SQL.
 //!
-//! The clients implement the two text protocols directly. General drivers would add about fifty crates to the build,
-//! and hide results that a test needs, such as a `COMMIT` that rolled back.
+//! Libraries encode the messages and perform the logins. The connections are our own, because a test must know whether a
+//! statement was sent, and general drivers hide results such as a `COMMIT` that rolled back.
 
+mod address;
+mod admin;
 mod dialect;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;
@@ -11,7 +13,9 @@ mod overlap;
 pub(crate) mod postgres;
 mod service;
 mod session;
+mod settings;
 mod statements;
+mod tables;
 #[cfg(all(test, feature = "postgres", feature = "mysql"))]
 mod tests;
 mod topology;

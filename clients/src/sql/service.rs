@@ -1,27 +1,24 @@
-//! The start and the end of a run on SQL servers: the checks, the probe, and the tables.
+//! The start and the end of a run on SQL servers: the checks, the choice of servers, and the plan.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use super::admin::{Admin, Probe, failed};
 use super::dialect::{Dialect, Feature, Product, Promise};
 use super::overlap::OverlapCounter;
 use super::session::{Plan, Session};
-use super::statements::{Change, Row, create_index, create_table};
-use super::topology::{PRIMARY, Role, Server, TopologyError, WriteRule, write_rules};
-use super::wire::{Login, SqlError, Wire, broken, printable};
-use crate::{ClientError, Connection, Isolation, Options, Service, Setup};
-
-/// The URL parameter with which the user allows publications to include the run's tables.
-pub(super) const PUBLISH: &str = "publish";
+use super::settings::{self, OWN_PARAMETERS, PRIMARY, PUBLISH, SAVEPOINTS};
+use super::statements::Change;
+use super::tables::Tables;
+use super::topology::{Role, Server, TopologyError, WriteRule, write_rules};
+use super::wire::{Login, SqlError, printable};
+use crate::{ClientError, Connection, Isolation, Options, ReplicaReads, Service, Setup};
 
 /// PostgreSQL's error for a catalog that its version does not have.
 const UNDEFINED_TABLE: &str = "42P01";
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number and the interval of the attempts to find the new tables on the other servers.
 const REPLICATION_POLLS: u32 = 200;
@@ -37,9 +34,8 @@ pub(super) struct SqlService {
     options: Options,
     /// The database to create, on a server that belongs to the run.
     new_database: Option<&'static str>,
-    /// The tables of the workload, followed by that of the probe.
-    tables: Vec<String>,
-    may_have_tables: AtomicBool,
+    tables: Tables,
+    round_trip: OnceLock<Duration>,
     /// The rule for each server, unless the run started them.
     write_rules: OnceLock<Vec<WriteRule>>,
     prepared: OnceLock<Prepared>,
@@ -52,43 +48,8 @@ struct Prepared {
     replicas: Vec<usize>,
 }
 
-/// A connection outside the workload, with errors that name the server and the step.
-struct Admin<'a> {
-    index: usize,
-    login: &'a dyn Login,
-    wire: Box<dyn Wire>,
-}
-
-fn failed(login: &dyn Login, step: &str, error: &SqlError) -> ClientError {
-    ClientError::Server(format!("{}: cannot {step}: {error}", login.endpoint().url))
-}
-
-impl Admin<'_> {
-    async fn run(&mut self, step: &str, sql: &str) -> Result<(), ClientError> {
-        let result = self.wire.query(sql).await;
-        result.map(drop).map_err(|error| failed(self.login, step, &error))
-    }
-
-    /// Runs statements that the server may reject, and returns true if it accepts them all.
-    async fn accepts(&mut self, statements: &[String]) -> Result<bool, ClientError> {
-        for sql in statements {
-            match self.wire.query(sql).await {
-                Ok(_) => {}
-                Err(SqlError::Server { .. }) => return Ok(false),
-                Err(error) => return Err(failed(self.login, "probe the server", &error)),
-            }
-        }
-        Ok(true)
-    }
-}
-
-/// Returns the value of a URL parameter that is off by default.
 fn switch(login: &dyn Login, name: &str) -> Result<bool, ClientError> {
-    match login.endpoint().url.parameter(name) {
-        Some("on") => Ok(true),
-        Some("off") | None => Ok(false),
-        Some(_) => Err(ClientError::Setting(format!("`{name}` must be on or off"))),
-    }
+    settings::switch(&login.endpoint().url, name)
 }
 
 impl SqlService {
@@ -99,25 +60,23 @@ impl SqlService {
         new_database: Option<&'static str>,
     ) -> Result<Arc<dyn Service>, ClientError> {
         let logins: Vec<_> = logins.collect::<Result<_, _>>()?;
-        for login in &logins {
-            switch(&**login, PRIMARY)?;
-            switch(&**login, PUBLISH)?;
+        for (login, name) in logins.iter().flat_map(|login| OWN_PARAMETERS.map(|name| (login, name))) {
+            switch(&**login, name)?;
         }
 
-        // A set and a bank are read with statements about one table.
-        let count = match options.workload.as_str() {
-            "set" | "bank" => 1,
-            _ => 1 + options.seed % 3,
-        };
-        let database = new_database.map(|name| format!("{name}.")).unwrap_or_default();
-        let suffixes = (0..count).map(|number| number.to_string()).chain(["probe".to_owned()]);
+        let mut schemas = logins.iter().filter_map(|login| login.schema());
+        let schema = schemas.next();
+        if schemas.any(|other| Some(other) != schema) {
+            return Err(ClientError::Setting("all URLs must have the same `schema`".to_owned()));
+        }
+
         Ok(Arc::new(Self {
             dialect,
+            tables: Tables::new(options, schema.or(new_database)),
             logins,
             options: options.clone(),
             new_database,
-            tables: Vec::from_iter(suffixes.map(|suffix| format!("{database}{}_{suffix}", options.name))),
-            may_have_tables: AtomicBool::new(false),
+            round_trip: OnceLock::new(),
             write_rules: OnceLock::new(),
             prepared: OnceLock::new(),
         }))
@@ -125,9 +84,7 @@ impl SqlService {
 
     async fn log_in(&self, index: usize) -> Result<Admin<'_>, ClientError> {
         let login = &*self.logins[index];
-        let wire = timeout(CONNECT_TIMEOUT, login.connect()).await;
-        let wire = wire.unwrap_or_else(|_| Err(broken(format!("no response within {CONNECT_TIMEOUT:?}"))));
-        let wire = wire.map_err(|error| failed(login, "log in", &error))?;
+        let wire = login.connect().await.map_err(|error| failed(login, "log in", &error))?;
         Ok(Admin { index, login, wire })
     }
 
@@ -176,12 +133,18 @@ impl SqlService {
         let url = &admin.login.endpoint().url;
         let mut names = Vec::new();
         for sql in self.dialect.publications {
-            match admin.wire.query(sql).await {
+            match admin
+                .wire
+                .query(&sql.replace("{}", &self.tables.schema(self.dialect)))
+                .await
+            {
                 Ok(found) => names.extend(found.rows.iter().flatten().map(|name| format!("{:?}", printable(name)))),
                 Err(error) if error.is_one_of(&[UNDEFINED_TABLE]) => {}
                 Err(error) => {
                     // Compatible servers have their own errors for catalogs that they lack.
-                    if error.is_one_of(self.dialect.denials) || self.identify(admin).await?.is_known {
+                    let product = self.identify(admin).await?;
+                    let is_postgresql = product.is_known && product.name.starts_with("PostgreSQL");
+                    if error.is_one_of(self.dialect.denials) || is_postgresql {
                         return Err(ClientError::Server(format!(
                             "{url}: cannot check for publications: {error}; to run anyway, add the URL parameter \
                              {PUBLISH}=on"
@@ -279,58 +242,46 @@ impl SqlService {
         Ok(product)
     }
 
-    async fn drop_tables(&self, admin: &mut Admin<'_>) -> Result<(), ClientError> {
-        for table in &self.tables {
-            admin
-                .run("drop a table", &format!("DROP TABLE IF EXISTS {table}"))
-                .await?;
+    fn probe(&self) -> Probe<'_> {
+        Probe {
+            dialect: self.dialect,
+            level: self.level(),
+            table: &self.tables.probe,
+            change: match self.options.workload.as_str() {
+                "append" => Change::Append(1),
+                _ => Change::Add(1),
+            },
         }
-        Ok(())
     }
 
-    /// Creates the tables, and returns true if they have a secondary index.
-    async fn create_tables(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
-        if let Some(name) = self.new_database {
-            admin
-                .run("create a database", &format!("CREATE DATABASE IF NOT EXISTS {name}"))
-                .await?;
-        }
-        if self.may_have_tables.swap(true, Ordering::SeqCst) {
-            self.drop_tables(admin).await?;
-        }
-        let mut has_index = true;
-        for table in &self.tables {
-            admin
-                .run(
-                    "create a table",
-                    &create_table(table, self.options.workload == "append"),
-                )
-                .await?;
-            has_index &= admin.accepts(&[create_index(table)]).await?;
-        }
-        Ok(has_index)
-    }
-
-    /// Returns the optional statements that the server accepts in a transaction.
-    async fn probe(&self, admin: &mut Admin<'_>, table: &str) -> Result<Vec<Feature>, ClientError> {
-        let (key, column) = ("probe", "id");
-        let (row, mut supported) = (Row { table, key, column }, Vec::new());
-        let change = if self.options.workload == "append" {
-            Change::Append(1)
-        } else {
-            Change::Add(1)
+    /// Returns an error if the server rejects a plain write. The run would otherwise blame it for making no progress.
+    async fn require_plain_write(&self, admin: &mut Admin<'_>) -> Result<(), ClientError> {
+        let Some(error) = self.probe().plain_write(admin).await? else {
+            return Ok(());
         };
-        for &feature in self.dialect.features {
-            let mut statements = (self.dialect.begin)(self.level());
-            match feature {
-                Feature::ForUpdate => statements.push(row.select(true)),
-                Feature::Savepoint => statements.extend(["SAVEPOINT s", "ROLLBACK TO SAVEPOINT s"].map(str::to_owned)),
-                _ => statements.extend(row.upsert(feature, change).or(feature.setting().map(str::to_owned))),
-            }
-            supported.extend(admin.accepts(&statements).await?.then_some(feature));
-            admin.run("roll back", "ROLLBACK").await?;
+        let error = failed(admin.login, &format!("write a row at {}", self.level().sql()), &error);
+        Err(match self.options.owns_servers {
+            // A new cluster may not be ready yet.
+            true => error,
+            false => ClientError::UnsupportedLevel(format!("{error}; try another --isolation")),
+        })
+    }
+
+    /// Removes `SAVEPOINT` from the features if it could harm the user's cluster. Returns a notice if it did.
+    fn avoid_harm(&self, product: &Product, features: &mut Vec<Feature>) -> Result<Option<String>, ClientError> {
+        let mut is_allowed = self.options.owns_servers || !product.diverges_after_savepoints;
+        for login in &self.logins {
+            is_allowed |= switch(&**login, SAVEPOINTS)?;
         }
-        Ok(supported)
+        if is_allowed {
+            return Ok(None);
+        }
+
+        features.retain(|feature| *feature != Feature::Savepoint);
+        Ok(Some(format!(
+            "leaving out SAVEPOINT, after which the members of a multi-primary group can diverge and leave it; to test \
+             it on a disposable group, add the URL parameter {SAVEPOINTS}=on"
+        )))
     }
 
     /// Waits until a server has the tables, which also shows that the URLs belong to one database.
@@ -350,81 +301,137 @@ impl SqlService {
             .await
     }
 
+    /// Creates the tables on the primary, and waits until they are safe to use. Returns true if they have indexes.
+    async fn create_tables(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
+        if let Some(name) = self.new_database {
+            admin
+                .run("create a database", &format!("CREATE DATABASE IF NOT EXISTS {name}"))
+                .await?;
+        }
+        let has_index = self.tables.create_all(admin, self.has_transactions()).await?;
+        self.require_plain_write(admin).await?;
+
+        if self.options.owns_servers {
+            // The setup is not under test, so a crash must not undo it even if commits are asynchronous.
+            admin.accepts(&[self.dialect.flush.to_owned()]).await?;
+        } else {
+            for index in (0..self.logins.len()).filter(|index| *index != admin.index) {
+                self.wait_for_tables(index, &self.tables.probe).await?;
+            }
+        }
+        Ok(has_index)
+    }
+
     async fn prepare(&self) -> Result<Setup, ClientError> {
         let is_running = !self.options.owns_servers;
         let replication_notes = self.inspect_replication().await?;
         let (mut admin, mut replicas) = self.find_primary(is_running).await?;
-        replicas.retain(|_| !self.options.needs_primary);
         let product = self.identify(&mut admin).await?;
         let has_index = self.create_tables(&mut admin).await?;
-        let (probe_table, tables) = self.tables.split_last().expect("the probe has a table");
-        let features = self.probe(&mut admin, probe_table).await?;
-        if is_running {
-            for index in (0..self.logins.len()).filter(|index| *index != admin.index) {
-                self.wait_for_tables(index, probe_table).await?;
-            }
-        } else {
-            // The setup is not under test, so a crash must not undo it even if commits are asynchronous.
-            admin.accepts(&[self.dialect.flush.to_owned()]).await?;
-        }
+        let mut features = self.probe().features(&mut admin).await?;
 
-        let (level, mut promise) = (self.level(), product.promises[self.level() as usize]);
-        let mut notes = vec![match (self.has_transactions(), product.is_known) {
-            (true, true) => format!("{} promises {}", level.sql(), promise.name()),
-            (true, false) => format!(
-                "the server is unknown, so {} is assumed to promise {}",
-                level.sql(),
-                promise.name()
-            ),
-            (false, _) => format!("transactions run at {}", level.sql()),
-        }];
-        notes.extend(replication_notes);
+        let mut setup = Setup {
+            server: product.name.clone(),
+            notes: vec![self.describe_promise(&product)],
+            has_ranges: self.has_transactions(),
+            ..Setup::default()
+        };
+        setup.notes.extend(replication_notes);
+
         // A replica lags, which only the models of transactions allow.
         let reads_replicas = self.has_transactions() || self.options.workload == "bank";
+        if product.has_stale_primaries && !reads_replicas {
+            replicas = Vec::from_iter((0..self.logins.len()).filter(|index| *index != admin.index));
+        }
+        replicas.retain(|_| !self.options.needs_primary);
+        let mut promise = product.promises[self.level() as usize];
         if !replicas.is_empty() && reads_replicas {
+            setup.replica_reads = self.has_transactions().then(|| ReplicaReads {
+                is_replica: Vec::from_iter((0..self.logins.len()).map(|index| replicas.contains(&index))),
+                primary_consistency: promise.name(),
+            });
             promise = promise.min(Promise::SnapshotIsolation);
-            notes.push(format!(
+            setup.notes.push(format!(
                 "read-only transactions also run on replicas, which promise {}",
                 promise.name()
             ));
         } else if !replicas.is_empty() {
-            notes.push("this workload allows no stale reads, so all requests go to the primary".to_owned());
+            setup
+                .notes
+                .push("this workload allows no stale reads, so all requests go to the first primary".to_owned());
         }
-        let probed = self
-            .dialect
-            .features
-            .iter()
-            .map(|one| (one.name(), features.contains(one)));
-        let probed: Vec<_> = probed.chain([("secondary indexes", has_index)]).collect();
-        for (title, wanted) in [("supported", true), ("not supported", false)] {
-            let names: Vec<_> = probed
-                .iter()
-                .filter(|(_, is)| *is == wanted)
-                .map(|(name, _)| *name)
-                .collect();
-            notes.extend((!names.is_empty()).then(|| format!("{title}: {}", names.join(", "))));
+        setup.consistency = self.has_transactions().then(|| promise.name());
+
+        setup.notes.extend(self.describe_features(&features, has_index));
+        // Without an index, these settings would only make the planner's estimates absurd.
+        features.retain(|feature| has_index || *feature != Feature::PlannerSettings);
+        setup
+            .notices
+            .extend(self.logins.iter().flat_map(|login| login.notices()).cloned());
+        setup.notices.dedup();
+        let precaution = self.avoid_harm(&product, &mut features)?;
+        setup.notes.extend(precaution.clone());
+        setup.notices.extend(precaution);
+        setup.notes.push(self.tables.describe());
+        if is_running {
+            setup
+                .notices
+                .extend(self.tables.leftovers(&mut admin, self.dialect).await?);
+            setup.notices.push(self.tables.describe());
         }
-        notes.push(format!("tables: {}", tables.join(", ")));
+
         let plan = Plan {
-            workload: self.options.workload.clone(),
-            level,
             promise,
-            tables: tables.to_vec(),
+            range_tables: self.tables.ranges(),
             features,
             reads_replicas,
-            overlaps: OverlapCounter::default(),
+            ..self.unprobed_plan()
         };
         self.prepared.get_or_init(|| Prepared {
             plan: Arc::new(plan),
             primary: admin.index,
             replicas,
         });
-        Ok(Setup {
-            server: product.name,
-            consistency: self.has_transactions().then(|| promise.name()),
-            notes,
-            unsupported: Vec::new(),
-        })
+        Ok(setup)
+    }
+
+    fn describe_promise(&self, product: &Product) -> String {
+        let level = self.level().sql();
+        let promise = product.promises[self.level() as usize].name();
+        match (self.has_transactions(), product.is_known) {
+            (true, true) => format!("{level} promises {promise}"),
+            (true, false) => format!("the server is unknown, so {level} is assumed to promise {promise}"),
+            (false, _) => format!("transactions run at {level}"),
+        }
+    }
+
+    fn describe_features(&self, supported: &[Feature], has_index: bool) -> impl Iterator<Item = String> + use<> {
+        let probed = self
+            .dialect
+            .features
+            .iter()
+            .map(|one| (one.name(), supported.contains(one)));
+        let probed = Vec::from_iter(probed.chain([("secondary indexes", has_index)]));
+        [("supported", true), ("not supported", false)]
+            .into_iter()
+            .filter_map(move |(title, wanted)| {
+                let names = Vec::from_iter(probed.iter().filter(|(_, is)| *is == wanted).map(|(name, _)| *name));
+                (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")))
+            })
+    }
+
+    /// Returns the plan for the probes of a node, which start before the setup and need only the names.
+    fn unprobed_plan(&self) -> Plan {
+        Plan {
+            workload: self.options.workload.clone(),
+            level: self.level(),
+            promise: Promise::ReadUncommitted,
+            tables: self.tables.keys.clone(),
+            range_tables: Vec::new(),
+            features: Vec::new(),
+            reads_replicas: false,
+            overlaps: OverlapCounter::default(),
+        }
     }
 
     async fn session(&self, index: usize, client: Option<u32>) -> Result<Session, ClientError> {
@@ -442,17 +449,7 @@ impl SqlService {
             return Err(ClientError::Server("the server is a replica".to_owned()));
         }
 
-        // The probes of a node start before the setup, and need only the names.
-        let unprobed = || Plan {
-            workload: self.options.workload.clone(),
-            level: self.level(),
-            promise: Promise::ReadUncommitted,
-            tables: self.tables[..self.tables.len() - 1].to_vec(),
-            features: Vec::new(),
-            reads_replicas: false,
-            overlaps: OverlapCounter::default(),
-        };
-        let plan = prepared.map_or_else(|| Arc::new(unprobed()), |prepared| Arc::clone(&prepared.plan));
+        let plan = prepared.map_or_else(|| Arc::new(self.unprobed_plan()), |prepared| Arc::clone(&prepared.plan));
         let seed = (self.options.seed, client.unwrap_or(0));
         let write_rule = self.write_rule(writer.index)?;
         Ok(Session::new(self.dialect, plan, writer.wire, write_rule, replica, seed))
@@ -471,13 +468,24 @@ impl Service for SqlService {
             self.inspect_replication().await?;
             let (mut admin, _) = self.find_primary(true).await?;
             for template in self.dialect.permission_checks {
-                let result = admin.wire.query(&template.replace("{}", &self.tables[0])).await;
+                let result = admin.wire.query(&template.replace("{}", &self.tables.keys[0])).await;
                 if let Some(error) = result.err().filter(|error| error.is_one_of(self.dialect.denials)) {
                     return Err(failed(admin.login, "create and use tables", &error));
                 }
             }
-            Ok(self.identify(&mut admin).await?.name)
+            let product = self.identify(&mut admin).await?;
+            let round_trip = admin.round_trip().await?;
+            self.round_trip.get_or_init(|| round_trip);
+
+            self.tables.create(&mut admin, &self.tables.probe).await?;
+            let written = self.require_plain_write(&mut admin).await;
+            let dropped = self.tables.drop_all(&mut admin).await;
+            written.and(dropped).map(|()| product.name)
         })
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        self.round_trip.get().copied()
     }
 
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>> {
@@ -487,8 +495,8 @@ impl Service for SqlService {
     fn tear_down(&self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async {
             let mut result = Ok(());
-            for _ in (0..DROP_ATTEMPTS).filter(|_| self.may_have_tables.load(Ordering::SeqCst)) {
-                result = async { self.drop_tables(&mut self.find_primary(false).await?.0).await }.await;
+            for _ in (0..DROP_ATTEMPTS).filter(|_| self.tables.may_exist()) {
+                result = async { self.tables.drop_all(&mut self.find_primary(false).await?.0).await }.await;
                 if result.is_ok() {
                     break;
                 }

@@ -1,7 +1,9 @@
 //! The tables of a run, and the SQL that reads and writes them.
 //!
 //! Every table has the columns `id`, `sk` and `val`. `sk` repeats `id`, so that a statement can find a row through
-//! either index. Lists are comma-separated text, because many compatible servers have no arrays.
+//! either index. In a [`Range`], it is instead the row's position. Lists are comma-separated text, because many compatible servers have no arrays.
+
+use tribunal_maelstrom::Value;
 
 use super::dialect::Feature;
 
@@ -13,6 +15,15 @@ pub(super) struct Row<'a> {
     pub key: &'a str,
     /// The column by which statements find it.
     pub column: &'static str,
+    /// The position in its range to which a write moves it.
+    pub position: Option<u8>,
+}
+
+/// The rows whose keys differ only in their last character, which is a digit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Range<'a> {
+    table: &'a str,
+    prefix: &'a str,
 }
 
 /// A change to the value of a row.
@@ -21,6 +32,42 @@ pub(super) enum Change {
     Set(i64),
     Add(i64),
     Append(i64),
+}
+
+impl Change {
+    /// Returns the change of a transaction's step, if that is a valid write.
+    pub fn of_step(step: &Value) -> Option<Self> {
+        match step[0].as_str()? {
+            "append" => Some(Self::Append(step[2].as_i64()?)),
+            "w" => Some(Self::Set(step[2].as_i64()?)),
+            _ => None,
+        }
+    }
+
+    /// Returns the value of a new row.
+    fn literal(self) -> String {
+        match self {
+            Self::Set(value) | Self::Add(value) => value.to_string(),
+            Self::Append(value) => format!("'{value}'"),
+        }
+    }
+}
+
+/// Returns the name of a schema as an identifier. Only those of PostgreSQL come from the user.
+pub(super) fn quote_name(name: &str) -> String {
+    match name {
+        "tribunal" | "public" => name.to_owned(),
+        _ => format!("\"{}\"", name.replace('"', "\"\"")),
+    }
+}
+
+/// Returns the name of a schema as a literal.
+pub(super) fn quote_text(text: &str) -> String {
+    let quoted = text.replace('\'', "''");
+    match text.contains('\\') {
+        true => format!("E'{}'", quoted.replace('\\', r"\\")),
+        false => format!("'{quoted}'"),
+    }
 }
 
 /// Returns true if a key can stand between quotes as it is.
@@ -41,54 +88,129 @@ pub(super) fn create_index(table: &str) -> String {
     format!("CREATE INDEX {name}_sk ON {table} (sk)")
 }
 
-impl Row<'_> {
+impl<'a> Row<'a> {
+    /// Creates a row that is found by its primary key.
+    pub fn new(table: &'a str, key: &'a str) -> Self {
+        Self {
+            table,
+            key,
+            column: "id",
+            position: None,
+        }
+    }
+
     pub fn select(self, locks: bool) -> String {
-        let Self { table, key, column } = self;
         let lock = if locks { " FOR UPDATE" } else { "" };
-        format!("SELECT val FROM {table} WHERE {column} = '{key}'{lock}")
+        format!("SELECT val FROM {} WHERE {}{lock}", self.table, self.condition())
     }
 
     pub fn insert(self, change: Change) -> String {
-        format!("INSERT INTO {} {}", self.table, self.values(change))
+        self.insert_literal(&change.literal())
+    }
+
+    pub fn insert_literal(self, value: &str) -> String {
+        format!(
+            "INSERT INTO {} (id, sk, val) VALUES ({})",
+            self.table,
+            self.values(value)
+        )
     }
 
     pub fn update(self, change: Change) -> String {
-        let Self { table, key, column } = self;
         format!(
-            "UPDATE {table} SET {} WHERE {column} = '{key}'",
-            self.assignment(change)
+            "UPDATE {} SET {} WHERE {}",
+            self.table,
+            self.assignment(change),
+            self.condition()
         )
+    }
+
+    pub fn delete(self) -> String {
+        format!("DELETE FROM {} WHERE {}", self.table, self.condition())
     }
 
     /// Returns a statement that inserts or updates the row, if the feature is one.
     pub fn upsert(self, feature: Feature, change: Change) -> Option<String> {
-        let (Self { table, key, column }, assignment) = (self, self.assignment(change));
+        let assignment = self.assignment(change);
         Some(match feature {
             Feature::OnConflict => format!("{} ON CONFLICT (id) DO UPDATE SET {assignment}", self.insert(change)),
             Feature::OnDuplicateKey => format!("{} ON DUPLICATE KEY UPDATE {assignment}", self.insert(change)),
             Feature::Merge => format!(
-                "MERGE INTO {table} USING (SELECT 1) AS one ON {column} = '{key}' \
-                 WHEN MATCHED THEN UPDATE SET {assignment} WHEN NOT MATCHED THEN INSERT {}",
-                self.values(change)
+                "MERGE INTO {} USING (SELECT 1) AS one ON {} \
+                 WHEN MATCHED THEN UPDATE SET {assignment} WHEN NOT MATCHED THEN INSERT (id, sk, val) VALUES ({})",
+                self.table,
+                self.condition(),
+                self.values(&change.literal())
             ),
             _ => return None,
         })
     }
 
-    fn values(self, change: Change) -> String {
-        let key = self.key;
-        match change {
-            Change::Set(value) | Change::Add(value) => format!("(id, sk, val) VALUES ('{key}', '{key}', {value})"),
-            Change::Append(value) => format!("(id, sk, val) VALUES ('{key}', '{key}', '{value}')"),
-        }
+    fn condition(self) -> String {
+        format!("{} = '{}'", self.column, self.key)
+    }
+
+    /// Returns the new value of `sk`, if the write moves the row.
+    fn moved(self) -> Option<String> {
+        Some(format!("{}{}", Range::around(self).prefix, self.position?))
+    }
+
+    fn values(self, value: &str) -> String {
+        format!(
+            "'{}', '{}', {value}",
+            self.key,
+            self.moved().as_deref().unwrap_or(self.key)
+        )
     }
 
     fn assignment(self, change: Change) -> String {
         let table = self.table;
+        let position = self
+            .moved()
+            .map(|moved| format!(", sk = '{moved}'"))
+            .unwrap_or_default();
         match change {
-            Change::Set(value) => format!("val = {value}"),
-            Change::Add(value) => format!("val = {table}.val + {value}"),
-            Change::Append(value) => format!("val = CONCAT({table}.val, ',{value}')"),
+            Change::Set(value) => format!("val = {value}{position}"),
+            Change::Add(value) => format!("val = {table}.val + {value}{position}"),
+            Change::Append(value) => format!("val = CONCAT({table}.val, ',{value}'){position}"),
         }
+    }
+}
+
+impl<'a> Range<'a> {
+    pub const POSITION_MAX: u8 = 9;
+
+    /// Returns the range that contains a row.
+    pub fn around(row: Row<'a>) -> Self {
+        Self {
+            table: row.table,
+            prefix: &row.key[..row.key.len().saturating_sub(1)],
+        }
+    }
+
+    /// Returns a query for its rows. The pause comes after the start of the statement, and before its scan.
+    pub fn select(self, pause_ms: Option<u64>, locks: bool) -> String {
+        let pause = pause_ms.map(|time| format!(" AND EXISTS (SELECT pg_sleep(0.{time:03}) OFFSET 0)"));
+        let lock = if locks { " FOR UPDATE" } else { "" };
+        format!(
+            "SELECT id, val FROM {} WHERE {}{}{lock}",
+            self.table,
+            self.condition(),
+            pause.unwrap_or_default()
+        )
+    }
+
+    pub fn insert_if_empty(self, row: Row<'_>, change: Change) -> String {
+        format!(
+            "INSERT INTO {table} (id, sk, val) SELECT {} FROM (SELECT 1) AS one \
+             WHERE NOT EXISTS (SELECT 1 FROM {table} WHERE {})",
+            row.values(&change.literal()),
+            self.condition(),
+            table = self.table
+        )
+    }
+
+    fn condition(self) -> String {
+        format!("sk BETWEEN '{0}0' AND '{0}{1}'", self.prefix, Self::POSITION_MAX)
     }
 }

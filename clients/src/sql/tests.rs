@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use tokio::io::BufReader;
 use tribunal_maelstrom::Body;
 
 use super::dialect::{Dialect, Promise};
@@ -39,6 +38,7 @@ async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String)
         level: Isolation::Serializable,
         promise: Promise::Serializable,
         tables: vec!["t".to_owned()],
+        range_tables: Vec::new(),
         features: Vec::new(),
         reads_replicas: false,
         overlaps: OverlapCounter::default(),
@@ -69,7 +69,7 @@ async fn only_listed_errors_of_a_commit_are_definite() {
             "40001 40P01 23505 25006 25P02",
             "40003 57P01 08006 XX000",
         ),
-        (&mysql::DIALECT, "1213 1020 1047", "1180 1205 1317 1053"),
+        (&mysql::DIALECT, "1213 1020 1047 3101 8002 9007", "1180 1205 1317 1053"),
     ] {
         for code in definite
             .split(' ')
@@ -93,30 +93,27 @@ async fn only_listed_errors_of_a_commit_are_definite() {
 }
 
 /// Returns a connection on which the server sends these bytes and then closes it.
-fn replying(bytes: &[u8]) -> BufReader<Stream> {
-    BufReader::new(Box::new(tokio::io::join(
-        std::io::Cursor::new(bytes.to_vec()),
-        tokio::io::sink(),
-    )))
+fn replying(bytes: &[u8]) -> Stream {
+    Box::new(tokio::io::join(std::io::Cursor::new(bytes.to_vec()), tokio::io::sink()))
 }
 
 #[tokio::test]
 async fn a_commit_that_postgresql_rolled_back_is_an_error() {
-    let mut wire = postgres::wire::PostgresWire(replying(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
+    let mut wire = postgres::wire::PostgresWire::new(replying(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
     assert!(wire.query("COMMIT").await.unwrap_err().is_one_of(&["25P02"]));
 }
 
 #[tokio::test]
 async fn a_damaged_response_never_panics_and_a_truncated_one_is_an_error() {
-    type Open = fn(BufReader<Stream>) -> Box<dyn Wire>;
+    type Open = fn(Stream) -> Box<dyn Wire>;
     let cases: [(&[u8], Open); 2] = [
         (
             b"D\0\0\0\x11\0\x02\0\0\0\x031,2\xff\xff\xff\xffC\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I",
-            |stream| Box::new(postgres::wire::PostgresWire(stream)),
+            |stream| Box::new(postgres::wire::PostgresWire::new(stream)),
         ),
         (
             b"\x01\0\0\x01\x02\x01\0\0\x02a\x01\0\0\x03b\x01\0\0\x04\xfe\x05\0\0\x05\x031,2\xfb\x01\0\0\x06\xfe",
-            |stream| Box::new(mysql::wire::MysqlWire { stream, sequence: 0 }),
+            |stream| Box::new(mysql::wire::MysqlWire::new(stream)),
         ),
     ];
     let mut rng = ChaCha8Rng::seed_from_u64(1);

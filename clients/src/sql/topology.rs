@@ -4,11 +4,9 @@
 //! therefore not enough to make a server a primary, unless the run started it.
 
 use super::dialect::Dialect;
+use super::settings::PRIMARY;
 use super::wire::{SqlError, Wire, try_query};
 use crate::{ClientError, Url};
-
-/// The URL parameter with which the user declares a server to be a primary.
-pub(super) const PRIMARY: &str = "primary";
 
 /// The part that a server has in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -193,7 +193,9 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
             }
         }
         let periodic = periodic.as_mut().filter(|_| !run.is_cut_short());
-        if let Some(violation) = periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency())) {
+        if let Some(violation) =
+            periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency(), run.server_checks()))
+        {
             progress.notice(&format!("VIOLATED: {violation}"));
             end_workload();
         }

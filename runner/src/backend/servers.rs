@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::LocalBoxFuture;
@@ -28,6 +29,12 @@ use crate::execution::{ActiveRun, Stage};
 use crate::support::threads::{block_on, on_own_thread};
 
 const NO_FAULTS: &str = "Tribunal cannot inject faults into a server that --url names; describe it in a system file";
+
+/// The longest round trip for which the usual time limits suffice. A transaction takes about eight.
+const ROUND_TRIP_USUAL: Duration = Duration::from_millis(30);
+
+/// The largest factor by which a slow link extends the time limits.
+const SLOWDOWN_MAX: u32 = 10;
 
 /// The servers that `--url` names. They are the nodes n1, n2 and so on.
 #[derive(Clone, Debug)]
@@ -79,6 +86,7 @@ impl Servers {
         };
         match set_up.await {
             Ok(()) => {
+                run.announce_setup();
                 let (spec, env) = (run.refined_spec(), run.env.clone());
                 let world = ServerWorld {
                     spec: &spec,
@@ -123,8 +131,23 @@ impl Driver for Servers {
         let client = BuiltInClient::new(self.api, options, None);
         client.open(self.endpoints())?;
         let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
-        capabilities.system.title = on_own_thread(|| block_on(client.check()))??;
+        capabilities.system.title = on_own_thread(|| {
+            block_on(async {
+                let checked = client.check().await;
+                // A check that timed out may have left its probe.
+                let removed = client.tear_down().await;
+                checked.and_then(|title| removed.map(|()| title))
+            })
+        })??;
+
+        let round_trips = client
+            .round_trip()
+            .unwrap_or_default()
+            .div_duration_f64(ROUND_TRIP_USUAL);
+        capabilities.system.slowdown = (round_trips.ceil() as u32).clamp(1, SLOWDOWN_MAX);
         let defaults = &mut capabilities.defaults;
+        defaults.time_limit *= capabilities.system.slowdown;
+        defaults.op_timeout *= capabilities.system.slowdown;
         defaults.use_load_of(self.api);
         defaults.nodes = u16::try_from(self.urls.len()).context("there are too many URLs")?;
         (defaults.nemesis, defaults.workload_chooses_faults) = ("none", false);

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub mod agreement;
 pub(crate) mod availability;
+mod conditions;
 pub(crate) mod coverage;
 pub mod evidence;
 pub(crate) mod exercised;
@@ -11,6 +12,7 @@ pub(crate) mod load;
 pub(crate) mod observations;
 pub mod replica_dumps;
 pub(crate) mod run;
+pub(crate) mod servers;
 pub mod streamed;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tribunal_checker::{Consistency, Options};
 use tribunal_clients::{ClientError, Isolation};
+use tribunal_history::phantom::Phantom;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Report, file, jsonl};
 use tribunal_reports::SERVER_PROPERTY;
-use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting};
+use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting, TableWithPhantoms};
 
 use crate::backend::Test;
 use crate::config::settings::draw_seed;
@@ -18,7 +19,7 @@ use crate::config::{Registry, RunConfig};
 use crate::output::RunError;
 use crate::output::run_dir::RunDir;
 
-/// The default duration of each level.
+/// The default duration of each level. It grows on a slow link.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The number of findings that are counted. Weak levels have many of a few classes, which must not hide the others.
@@ -57,7 +58,15 @@ impl RunConfig {
         let (mut tests, mut skipped) = (Vec::new(), Vec::new());
         for level in Isolation::ALL {
             config.isolation = Some(level.name().to_owned());
-            match config.test(registry) {
+            let test = config.test(registry).and_then(|test| match test.spec.system.slowdown {
+                slowdown @ 2.. if self.time_limit.is_none() => {
+                    let mut longer = config.clone();
+                    longer.time_limit = Some(TIME_LIMIT * slowdown);
+                    longer.test(registry)
+                }
+                _ => Ok(test),
+            });
+            match test {
                 Ok(test) => tests.push(test),
                 Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnsupportedLevel(_))) => {
                     skipped.push(error.to_string());
@@ -77,6 +86,22 @@ impl Test {
     /// # Errors
     /// Returns an error if the history cannot be read or checked.
     pub fn isolation_result(&self, report: &Report, dir: &Path) -> anyhow::Result<LevelResult> {
+        let mut table = TableWithPhantoms::default();
+        self.add_isolation_result(&mut table, report, dir)?;
+        table.table.levels.pop().context("the table has no column")
+    }
+
+    /// Adds the column of [`Test::isolation_result`] to a table, with its phantoms.
+    ///
+    /// # Errors
+    /// Returns an error if the history cannot be read or checked.
+    #[doc(hidden)]
+    pub fn add_isolation_result(
+        &self,
+        table: &mut TableWithPhantoms,
+        report: &Report,
+        dir: &Path,
+    ) -> anyhow::Result<()> {
         let checks = &self.spec.checks;
         let options = Options {
             consistency: Some(Consistency::Serializable),
@@ -85,34 +110,38 @@ impl Test {
         };
         let specification = checks.specification().context("the workload has no built-in check")?;
         let events = jsonl::read(&dir.join("history.jsonl.gz"))?;
-        let mut counts = BTreeMap::<AnomalyClass, usize>::new();
-        for finding in tribunal_checker::judge(specification, &events, &options)?.findings {
-            *counts.entry(finding.class).or_default() += 1;
-        }
-        for finding in &report.findings {
-            counts.entry(finding.class).or_insert(1);
-        }
+        let found = tribunal_checker::judge(specification, &events, &options)?.findings;
+
         let promise = report
             .properties
             .iter()
             .find_map(|property| Consistency::named(&property.id));
         let is_violated = report.verdict.outcome == RunOutcome::Violation;
-        let is_forbidden = |class| {
+        let mut anomalies = BTreeMap::new();
+        let mut phantoms = BTreeMap::new();
+        let of_run = report.findings.iter().map(|finding| (finding, true));
+        for (finding, is_of_run) in found.iter().map(|finding| (finding, false)).chain(of_run) {
+            let unseen = Sighting {
+                count: 0,
+                is_forbidden: false,
+            };
+            let phantom = Phantom::of(finding);
+            let sighting = match phantom {
+                Some(phantom) => phantoms.entry(phantom).or_insert(unseen),
+                None => anomalies.entry(finding.class).or_insert(unseen),
+            };
+
             // Whether a model forbids `internal` depends on the details, which only the run's own check has seen.
-            let by_class = class != AnomalyClass::Internal && promise.is_some_and(|model| model.forbids(class));
-            is_violated && by_class || report.findings.iter().any(|finding| finding.class == class)
-        };
-        let sighting = |(class, count)| {
-            (
-                class,
-                Sighting {
-                    count,
-                    is_forbidden: is_forbidden(class),
-                },
-            )
-        };
+            let is_decided = finding.class != AnomalyClass::Internal || phantom.is_some();
+            let is_forbidden = is_decided && promise.is_some_and(|model| model.forbids(finding.class));
+            sighting.is_forbidden |= is_of_run || is_violated && is_forbidden;
+            // The run's own findings are usually among the others.
+            sighting.count += usize::from(!is_of_run || sighting.count == 0);
+        }
+
         let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
-        Ok(LevelResult {
+        table.phantoms.push(phantoms);
+        table.table.levels.push(LevelResult {
             level: self
                 .spec
                 .config
@@ -126,13 +155,14 @@ impl Test {
             promise: promise.map(Consistency::name).unwrap_or_default().to_owned(),
             outcome: report.verdict.outcome,
             committed: report.operations.iter().map(|counts| counts.ok).sum(),
-            anomalies: counts.into_iter().map(sighting).collect(),
+            anomalies,
             run: format!(
                 "{}/{}",
                 self.spec.config.name,
                 dir.file_name().unwrap_or_default().display()
             ),
-        })
+        });
+        Ok(())
     }
 
     /// Writes the page of a table next to the runs of its tests, of which this is one. Returns its path.
@@ -140,6 +170,15 @@ impl Test {
     /// # Errors
     /// Returns an error if it cannot be written.
     pub fn write_isolation_page(&self, table: &IsolationTable) -> Result<PathBuf, RunError> {
+        self.write_page_with_phantoms(&table.clone().into())
+    }
+
+    /// Like [`Test::write_isolation_page`], with the rows for phantoms.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be written.
+    #[doc(hidden)]
+    pub fn write_page_with_phantoms(&self, table: &TableWithPhantoms) -> Result<PathBuf, RunError> {
         let dir = RunDir::create(
             &self.spec.config.runs_dir,
             "isolation",

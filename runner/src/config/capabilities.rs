@@ -117,6 +117,7 @@ pub(crate) struct Defaults {
     pub depend_on_seed: bool,
     pub concurrency: PerNode,
     pub time_limit: Duration,
+    pub op_timeout: Duration,
     pub disk: Option<&'static str>,
     /// True if the system file asks for a volatile disk, which the run gets only where that is possible.
     pub prefers_volatile_disk: bool,
@@ -146,6 +147,7 @@ impl Default for Defaults {
             depend_on_seed: false,
             concurrency: PerNode::each(4),
             time_limit: Duration::from_secs(30),
+            op_timeout: super::RunConfig::DEFAULT_OP_TIMEOUT,
             disk: None,
             prefers_volatile_disk: false,
             nemesis: "kill,pause,isolate,isolate-inbound,isolate-outbound",
@@ -174,6 +176,8 @@ pub(crate) struct SystemTraits {
     pub functions: BTreeMap<String, BTreeSet<String>>,
     /// The keys of transactions, if all clients of the run move to new ones together.
     pub key_rotation: Option<tribunal_workload::KeyRotation>,
+    /// The factor by which a slow link makes operations take longer than usual.
+    pub slowdown: u32,
     /// The consistency model that the system guarantees for a workload, if it is not the strongest.
     pub guarantees: BTreeMap<String, String>,
     /// The share of the operations that read, if it is not that of the workload.
@@ -222,6 +226,7 @@ impl SystemTraits {
             node_names: Vec::new(),
             functions: BTreeMap::new(),
             key_rotation: None,
+            slowdown: 1,
             guarantees: BTreeMap::new(),
             read_share: None,
             leadership: Leadership::Elected,

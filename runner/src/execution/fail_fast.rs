@@ -5,11 +5,14 @@
 //! history, so all checks together cost a fixed multiple of the last one.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::{Event, Outcome, Phase, jsonl};
+
+use crate::config::{Check, History};
 
 /// Shortest interval between two checks.
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -43,8 +46,13 @@ impl PeriodicCheck {
     }
 
     /// Starts a check if one is due, and returns a description of the violation if the last one found any. The model
-    /// is passed each time, because a server may reveal it only after the run has started.
-    pub(crate) fn poll(&mut self, elapsed: Duration, consistency: Option<Consistency>) -> Option<String> {
+    /// and the further checks are passed each time, because a server may reveal them only after the run has started.
+    pub(crate) fn poll(
+        &mut self,
+        elapsed: Duration,
+        consistency: Option<Consistency>,
+        checks: Vec<Arc<dyn Check>>,
+    ) -> Option<String> {
         let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
         if let Some(finished) = self.running.take_if(|thread| thread.is_finished()) {
             self.due = elapsed + interval;
@@ -58,7 +66,7 @@ impl PeriodicCheck {
                 ..self.options.clone()
             };
             // The check at the end reports a history that cannot be read.
-            let check = move || violation(&specification, &jsonl::read(&history).ok()?, &options);
+            let check = move || violation(&specification, &checks, &jsonl::read(&history).ok()?, &options);
             self.running = tribunal_world_process::Harness::current()
                 .spawn_thread("the periodic check", check)
                 .ok();
@@ -67,12 +75,18 @@ impl PeriodicCheck {
     }
 }
 
-fn violation(specification: &str, events: &[Event], options: &Options) -> Option<String> {
+fn violation(specification: &str, checks: &[Arc<dyn Check>], events: &[Event], options: &Options) -> Option<String> {
     // After the heal the run is about to end, and some checks need all of its final reads.
     let is_heal = |event: &Event| matches!(event, Event::Phase(event) if event.phase >= Phase::Heal);
     if events.iter().any(is_heal) {
         return None;
     }
     let judgement = tribunal_checker::judge(specification, events, options).ok()?;
-    (judgement.outcome == Outcome::Fail).then_some(judgement.detail)
+    if judgement.outcome == Outcome::Fail {
+        return Some(judgement.detail);
+    }
+
+    let history = History::new(events, options);
+    let mut results = checks.iter().map(|check| check.check(&history));
+    Some(results.find(|result| !result.findings.is_empty())?.property.detail)
 }

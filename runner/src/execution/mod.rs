@@ -21,6 +21,8 @@ use tribunal_world_process::logs::LogFeed;
 pub use self::progress::{Progress, Quiet, Stage};
 use self::triggers::PointHistory;
 use crate::checks::load::MachineLoad;
+use crate::checks::servers;
+use crate::config::Check;
 use crate::config::spec::RunSpec;
 use crate::execution::built_in_client::ActiveClient;
 use crate::execution::recorder::Recorder;
@@ -61,6 +63,23 @@ impl ActiveRun<'_> {
     /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
     pub fn refined_spec(&self) -> RunSpec {
         let setup = self.built_in.and_then(|active| active.client.setup());
-        setup.map_or_else(|| self.spec.clone(), |setup| self.spec.on_server(setup))
+        setup.map_or_else(
+            || self.spec.clone(),
+            |setup| self.spec.on_server(setup, self.server_checks()),
+        )
+    }
+
+    /// Returns the checks that the server adds, once the built-in client is set up.
+    pub fn server_checks(&self) -> Vec<Arc<dyn Check>> {
+        let setup = self.built_in.and_then(|active| active.client.setup());
+        setup.map_or_else(Vec::new, |setup| servers::checks(self.spec, setup))
+    }
+
+    /// Shows what the built-in client has to tell the user after its setup.
+    pub fn announce_setup(&self) {
+        let setup = self.built_in.and_then(|active| active.client.setup());
+        for line in setup.iter().flat_map(|setup| &setup.notices) {
+            self.progress.notice(line);
+        }
     }
 }

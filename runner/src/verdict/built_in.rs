@@ -26,6 +26,7 @@ built_in! {
     // The promises of the store
     Consistency: Safety, "", "";
     Durability: Safety, "durability", "Acknowledged writes are present at the end";
+    Conditions: Safety, "conditions", "Conditional requests are decided by their condition";
     MembersAgree: Safety, "members-agree", "All replicas have the same data";
     QuorumDurability: Safety, "acknowledged-writes-proved", "Each acknowledged write was durable on a majority";
     ProtocolInvariant: Safety, "", "";
@@ -41,6 +42,8 @@ built_in! {
     EnoughOperations: Coverage, "enough-operations", "Enough operations";
     EveryFunction: Coverage, "operations", "Each kind of operation succeeded";
     CompareAndSet: Coverage, "compare-and-set", "Compare-and-set was tested";
+    Swaps: Coverage, "swaps", "Swaps succeeded";
+    ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
     LostWrites: Coverage, "lost-writes", "Lost values could be detected";
@@ -83,6 +86,11 @@ impl BuiltIn {
         self.row().1
     }
 
+    /// Returns the title in reports.
+    pub const fn title(self) -> &'static str {
+        self.row().2
+    }
+
     /// Returns true if `property` is this one, and not a user's check with the same name.
     pub fn is(self, property: &Property) -> bool {
         property.id == self.id() && property.class == self.row().0
@@ -90,7 +98,7 @@ impl BuiltIn {
 
     /// Returns the row of the report.
     pub fn property(self, assessment: Assessment) -> Property {
-        self.named(self.id(), self.row().2, assessment)
+        self.named(self.id(), self.title(), assessment)
     }
 
     /// Returns the row of the report, under another name.

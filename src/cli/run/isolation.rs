@@ -1,6 +1,6 @@
 //! `tribunal run --isolation all`: runs each isolation level, and prints the table of their anomalies.
 
-use tribunal_reports::isolation::IsolationTable;
+use tribunal_reports::isolation::TableWithPhantoms;
 use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
 use tribunal_runner::outcome::ExitPolicy;
@@ -14,7 +14,7 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     for reason in &levels.skipped {
         say!("warning: leaving out a level: {reason}");
     }
-    let mut table = IsolationTable::default();
+    let mut table = TableWithPhantoms::default();
     let totals = in_turn(&levels.tests, StopRule::Never, |&test, _| {
         let (report, dir) = announced(test.clone(), policy, None)?;
         status!(
@@ -22,12 +22,12 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
             terminal::verdict(report.verdict.outcome),
             report.verdict.headline
         );
-        table.levels.push(test.isolation_result(&report, &dir)?);
+        test.add_isolation_result(&mut table, &report, &dir)?;
         anyhow::Ok(report.verdict.outcome)
     })?;
 
     let page = levels.tests[0]
-        .write_isolation_page(&table)
+        .write_page_with_phantoms(&table)
         .map_err(anyhow::Error::from)?;
     if json {
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);

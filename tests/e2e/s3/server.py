@@ -4,6 +4,10 @@ Modes: `correct`; `versioned`; `ignores-conditions`; `stale-listing`, which list
 `cuts`, which stores each PUT of a workload and then closes the connection; `read-only`; and
 `unlisted-versions`, which names a version for each write, but keeps none. S3_BUCKET and S3_PORT replace the
 name `bucket` and the random port.
+
+These modes get conditions wrong: `never-matches` rejects every If-Match; `tombstones` rejects a create after a delete;
+`matches-absent` accepts If-Match on a missing object; and `ignores-copy`, `ignores-upload` and `ignores-delete` enforce
+the conditions of those requests only on the probe.
 """
 
 import hashlib
@@ -24,6 +28,9 @@ ids = itertools.count(1)
 objects: dict[str, dict[str, str | None]] = {"dir/photo": {"0": "x"}, "dir/tribunal_0-k0": {"0": "y"}}
 stale: list[str] = []
 cut: set[str] = set()
+deleted: set[str] = set()
+# The content of each multipart upload that has not ended.
+uploads: dict[str, str] = {}
 
 
 def current(key: str) -> str | None:
@@ -40,6 +47,8 @@ def live() -> list[str]:
 
 def store(key: str, content: str | None) -> None:
     stale[:] = live()
+    if content is None:
+        deleted.add(key)
     if mode == "versioned":
         objects.setdefault(key, {})[str(next(ids))] = content
     elif content is None:
@@ -74,6 +83,30 @@ def on_bucket(query: dict[str, str], body: str) -> str:
     return "<R><Status>Enabled</Status></R>" if mode == "versioned" else "<R/>"
 
 
+def on_upload(method: str, query: dict[str, str], body: str) -> tuple[int, str]:
+    """Starts an upload, stores its part, or aborts it."""
+    if "uploads" in query:
+        upload = str(next(ids))
+        uploads[upload] = ""
+        return 200, f"<R><UploadId>{upload}</UploadId></R>"
+    if method == "PUT":
+        uploads[query["uploadId"]] = body
+    else:
+        uploads.pop(query["uploadId"], None)
+    return 200, ""
+
+
+def holds(key: str, kind: str, if_match: str | None, is_create: bool) -> bool:
+    content = current(key)
+    if mode == "ignores-conditions" or (mode == f"ignores-{kind}" and not key.endswith("probe")):
+        return True
+    if is_create:
+        return content is None and not (mode == "tombstones" and key in deleted)
+    if if_match is None or (content is None and mode == "matches-absent"):
+        return True
+    return content is not None and if_match == etag(content) and mode != "never-matches"
+
+
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -81,7 +114,7 @@ class Handler(BaseHTTPRequestHandler):
     def respond(self, key: str, query: dict[str, str], body: str) -> tuple[int, str]:
         sender = self.headers.get("authorization", "").partition("Credential=")[2].partition("/")[0]
         if self.path == "/state":
-            return 200, json.dumps(objects)
+            return 200, json.dumps([objects, uploads])
         if sender != os.environ["ACCESS_KEY"]:
             return 403, f"<Error><Code>InvalidAccessKeyId</Code><Message>No such key: {sender}</Message></Error>"
         if mode == "unlisted-versions" and "versions" in query:
@@ -93,12 +126,26 @@ class Handler(BaseHTTPRequestHandler):
             return (404, "<Error><Code>NoSuchKey</Code></Error>") if content is None else (200, content)
         if mode == "read-only":
             return 403, "<Error><Code>AccessDenied</Code></Error>"
-        exists = "if-none-match" in self.headers and content is not None
-        differs = self.headers.get("if-match", etag(content)) != etag(content)
-        if (exists or differs) and mode != "ignores-conditions":
+        if "uploads" in query or ("uploadId" in query and self.command != "POST"):
+            return on_upload(self.command, query, body)
+        return self.change(key, query, body)
+
+    def change(self, key: str, query: dict[str, str], body: str) -> tuple[int, str]:
+        content: str | None
+        if source := self.headers.get("x-amz-copy-source"):
+            source = unquote(source).removeprefix(f"/{bucket}/")
+            kind, content, result = "copy", current(source), "<CopyObjectResult></CopyObjectResult>"
+        elif "uploadId" in query:
+            tag = "CompleteMultipartUploadResult"
+            kind, content, result = "upload", uploads[query["uploadId"]], f"<{tag}></{tag}>"
+        else:
+            kind, content, result = self.command.lower(), body if self.command == "PUT" else None, ""
+
+        if not holds(key, kind, self.headers.get("if-match"), "if-none-match" in self.headers):
             return 412, "<Error><Code>PreconditionFailed</Code></Error>"
-        store(key, body if self.command == "PUT" else None)
-        return 200, ""
+        uploads.pop(query.get("uploadId", ""), None)
+        store(key, content)
+        return 200, result
 
     def do_GET(self) -> None:
         url = urlsplit(self.path)
@@ -108,7 +155,8 @@ class Handler(BaseHTTPRequestHandler):
             status, text = self.respond(key, dict(parse_qsl(url.query, keep_blank_values=True)), body)
             tag = etag(current(key))
             # Only the first write of each key, so that the run can pass.
-            if mode == "cuts" and self.command == "PUT" and status == 200 and body != "probe" and key not in cut:
+            is_plain_put = self.command == "PUT" and not url.query and "probe" not in key and "source" not in key
+            if mode == "cuts" and is_plain_put and status == 200 and key not in cut:
                 cut.add(key)
                 self.close_connection = True
                 return

@@ -61,9 +61,12 @@ async fn mariadb_replica_gets_no_writes() {
         replica.sql(&format!("SET sql_log_bin = 0; {change}"));
         assert!(run(&[replica_url], 64).contains("replicates from another server"));
     }
+    assert_eq!(own_changes(), "");
     open(&[&format!("{replica_url}?primary=on")]).check().await.unwrap();
+    assert_ne!(own_changes(), "");
+    replica.sql("RESET MASTER");
 
-    assert!(run(&[replica_url, primary_url], 0).contains("replicas"));
+    assert!(run(&[replica_url, primary_url], 0).contains("Serializable, on the primary"));
     primary.sql("INSERT INTO own VALUES (8)");
     assert_eq!(own_changes(), "");
     wait_until("the replica catches up", || replica.contents() == primary.contents());

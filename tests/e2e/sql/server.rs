@@ -189,6 +189,11 @@ impl Server {
         self.sql(objects) + &self.sql("SELECT val FROM own")
     }
 
+    /// Returns the directory that has the server's data and its socket.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
     pub fn address(&self) -> String {
         format!("{}:{PORT}", self.host)
     }

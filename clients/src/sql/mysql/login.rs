@@ -1,58 +1,122 @@
-//! The settings of a connection to MySQL: from the URL, then `~/.my.cnf`, then the environment.
+//! The settings of a connection to MySQL: from the URL, then the user's option files, then those of the system, then the
+//! environment.
+
+use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 
-use super::wire::MysqlWire;
-use crate::net::read_file;
-use crate::sql::topology::PRIMARY;
-use crate::sql::wire::{Encryption, Login, SqlError, Wire, address, in_home, variable};
-use crate::{ClientError, Endpoint, Secret};
+use super::handshake::{self, Security};
+use super::option_files::OptionFiles;
+use crate::net::{Tls, TlsOptions, TlsVersion, read_file};
+use crate::sql::address::{Address, Attempt, Candidates, hosts_with_ports};
+use crate::sql::settings::TlsMode::{self, Disable, Require, VerifyCa, VerifyFull};
+use crate::sql::settings::{Settings, Vocabulary, account_name, in_home, unsupported};
+use crate::sql::wire::{Login, SqlError, Wire};
+use crate::{ClientError, Endpoint, Environment, Secret, Url};
 
-const PARAMETERS: [&str; 7] = ["user", "password", "ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", PRIMARY];
+static VOCABULARY: Vocabulary = Vocabulary {
+    honored: "host port dbname=database=db user=username password=passwd protocol \
+        socket=unix_socket=socketPath=localSocket defaults-file=read_default_file \
+        ssl-ca=sslrootcert=serverSslCert ssl-cert ssl-key tls-version=enabledTLSProtocols=enabledSslProtocolSuites \
+        enable-cleartext-plugin=allowCleartextPasswords get-server-public-key=allowPublicKeyRetrieval \
+        server-public-key-path=serverRSAPublicKeyFile trustServerCertificate",
+    tls_switches: &[
+        ("ssl-mode", None, None),
+        ("ssl", Some(Require), Some(Disable)),
+        ("skip-ssl", Some(Disable), None),
+        ("disable-ssl", Some(Disable), None),
+        ("ssl-verify-server-cert", Some(VerifyFull), None),
+        // Go
+        ("tls", Some(VerifyFull), Some(Disable)),
+        // JDBC
+        ("useSSL", Some(Require), Some(Disable)),
+        ("requireSSL", Some(Require), None),
+        ("verifyServerCertificate", Some(VerifyCa), None),
+        // Python
+        ("ssl_disabled", Some(Disable), None),
+        ("ssl_verify_cert", Some(VerifyCa), None),
+        ("ssl_verify_identity", Some(VerifyFull), None),
+        ("ssl_check_hostname", Some(VerifyFull), None),
+        // Prisma
+        ("sslaccept", None, None),
+    ],
+    ignored: "charset default-character-set collation characterEncoding characterSetResults connectionCollation useUnicode \
+        parseTime loc timezone serverTimezone connectionTimeZone useTimezone useLegacyDatetimeCode zeroDateTimeBehavior \
+        useJDBCCompliantTimezoneShift tinyInt1isBit timeout connect_timeout read_timeout write_timeout autoReconnect \
+        maxReconnects failOverReadOnly multiStatements multipleStatements allowMultiQueries interpolateParams autocommit \
+        clientFoundRows columnsWithAlias maxAllowedPacket checkConnLiveness rejectReadOnly rewriteBatchedStatements \
+        cachePrepStmts useServerPrepStmts prepStmtCacheSize prepStmtCacheSqlLimit useCursorFetch useCompression compress \
+        createDatabaseIfNotExist allowLoadLocalInfile local_infile binary_prefix use_pure auth_plugin default-auth \
+        waitForConnections queueLimit dateStrings supportBigNumbers connectionAttributes program_name serverVersion \
+        permitMysqlScheme allowFallbackToPlaintext sslpassword",
+    unsupported: "ssl-crl ssl-crlpath ssl-capath ssl-cipher tls-ciphersuites ssl-fp ssl-fplist tls-sni-servername \
+        ssl-fips-mode=off login-path dns-srv-name sslidentity trustCertificateKeyStoreUrl clientCertificateKeyStoreUrl \
+        trustStore keyStore socketFactory serverPubKey allowNativePasswords=true allowOldPasswords=false=0",
+};
 
-pub(super) struct MysqlLogin {
+const VARIABLES: &str = "MYSQL_PWD=password MYSQL_HOST=host MYSQL_TCP_PORT=port MYSQL_UNIX_PORT=socket \
+    LIBMYSQL_ENABLE_CLEARTEXT_PLUGIN=enable-cleartext-plugin";
+
+/// The option files of the system.
+pub(super) const SYSTEM_FILES: &[&str] = &["/etc/my.cnf", "/etc/mysql/my.cnf"];
+
+/// The default sockets of Debian's, Red Hat's and MySQL's own builds.
+const SOCKETS: [&str; 3] = [
+    "/run/mysqld/mysqld.sock",
+    "/var/lib/mysql/mysql.sock",
+    "/tmp/mysql.sock",
+];
+
+pub(in crate::sql) struct MysqlLogin {
     pub endpoint: Endpoint,
-    pub host: String,
-    pub port: u16,
+    pub candidates: Candidates,
     pub user: String,
     pub password: Option<Secret>,
     pub database: Option<String>,
-    pub encryption: Encryption,
+    pub security: Security,
+    notices: Vec<String>,
 }
 
 impl MysqlLogin {
-    /// Reads the settings. The user's own ones are not meant for a server that Tribunal started.
-    pub fn new(endpoint: Endpoint, owns_server: bool) -> Result<Self, ClientError> {
+    /// Reads the settings. The user's own ones are not meant for a server that Tribunal started, which has no `sources`.
+    pub fn new(endpoint: Endpoint, sources: Option<(Environment<'_>, &[&str])>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
-        url.accept_only(&PARAMETERS)?;
-        let file = in_home(".my.cnf").filter(|_| !owns_server);
-        let file = file.map_or(Ok(String::new()), |path| read_file(path.as_ref()))?;
-        let setting = |name| url.parameter(name).or_else(|| option(&file, name)).map(str::to_owned);
-        let (host, port) = address(&endpoint, ["MYSQL_HOST", "MYSQL_TCP_PORT"], 3306)?;
-        let user = url
-            .user
-            .clone()
-            .or_else(|| setting("user"))
-            .or_else(|| variable("USER"));
-        let password = setting("password").or_else(|| variable("MYSQL_PWD").filter(|_| !owns_server));
-        let database = Some(url.path.clone()).filter(|path| !path.is_empty());
-        if database.is_none() && !owns_server {
+        let mut settings = Settings::of_url(&VOCABULARY, url)?;
+        translate_drivers(&mut settings, url)?;
+
+        // As in `mysql`, a port selects TCP and a socket selects itself, unless the other one is given in the same place.
+        let has_address = settings.get("port").is_some() || endpoint.node.is_some();
+        if settings.get("socket").is_some() {
+            settings.set_default("protocol", "socket", "the URL")?;
+        } else if has_address {
+            settings.set_default("protocol", "tcp", "the URL")?;
+        }
+        let system_socket = match sources {
+            Some((environment, system_files)) => add_defaults(&mut settings, environment, system_files)?,
+            None => None,
+        };
+
+        let database = settings.get("dbname").map(str::to_owned);
+        if database.is_none() && sources.is_some() {
             return Err(ClientError::Setting(format!(
                 "{url} needs a database, as in mysql://HOST/test"
             )));
         }
+        let user = settings.get("user").map(str::to_owned).or_else(account_name);
         Ok(Self {
-            password: url.password.clone().or(password.map(Secret::new)),
-            encryption: Encryption::new(
-                setting("ssl-mode").as_deref(),
-                ["ssl-ca", "ssl-cert", "ssl-key"].map(setting),
-            )?,
+            candidates: Candidates::new(addresses(&settings, system_socket)?, None),
             user: user.unwrap_or_else(|| "root".to_owned()),
+            password: settings.get("password").map(Secret::new),
+            security: security(&settings)?,
+            notices: settings.notices,
             endpoint,
-            host,
-            port,
             database,
         })
+    }
+
+    async fn attempt(&self, index: usize) -> Result<Attempt<Box<dyn Wire>>, SqlError> {
+        let wire = handshake::connect(self, &self.candidates.addresses[index]).await?;
+        Ok(Attempt::Suitable(Box::new(wire)))
     }
 }
 
@@ -61,39 +125,158 @@ impl Login for MysqlLogin {
         &self.endpoint
     }
 
+    fn notices(&self) -> &[String] {
+        &self.notices
+    }
+
     fn connect(&self) -> BoxFuture<'_, Result<Box<dyn Wire>, SqlError>> {
-        Box::pin(async { Ok(Box::new(MysqlWire::connect(self).await?) as _) })
+        Box::pin(self.candidates.connect(|index| self.attempt(index)))
     }
 }
 
-/// Returns the last value of an option in the group `[client]` of an option file.
-fn option<'a>(file: &'a str, name: &str) -> Option<&'a str> {
-    let (mut is_in_group, mut found) = (false, None);
-    for line in file.lines().map(str::trim) {
-        if line.starts_with('[') {
-            is_in_group = line.eq_ignore_ascii_case("[client]");
-        } else if let Some((own, value)) = line.split_once('=').filter(|_| is_in_group)
-            && own.trim().replace('_', "-") == name
-        {
-            let value = value.trim();
-            let quoted = ['"', '\'']
-                .into_iter()
-                .find_map(|quote| value.strip_prefix(quote)?.rsplit_once(quote));
-            found = Some(quoted.or(value.split_once('#')).map_or(value, |(value, _)| value));
-            found = found.map(|value| if quoted.is_some() { value } else { value.trim() });
+/// Rewrites the parameters to which other drivers give another meaning than the official client.
+fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
+    // Node.js drivers take a JSON object, and verify the certificate unless it says otherwise.
+    if let Some(object) = settings.get("ssl").filter(|value| value.starts_with('{')) {
+        let mode = match object.replace([' ', '"'], "").as_str() {
+            "{}" | "{rejectUnauthorized:true}" => "verify-full",
+            "{rejectUnauthorized:false}" => "require",
+            _ => {
+                let text = "in `ssl`, only rejectUnauthorized is supported; use ssl-mode and ssl-ca instead";
+                return Err(ClientError::Setting(text.to_owned()));
+            }
+        };
+        settings.set("ssl", mode);
+    }
+
+    // MariaDB's JDBC driver verifies by default.
+    let is_trusting = settings.flag("trustServerCertificate")? == Some(true);
+    if url.full_scheme == "jdbc:mariadb" && settings.flag("useSSL")? == Some(true) && !is_trusting {
+        settings.set("useSSL", "verify-full");
+    }
+
+    // For Prisma, `sslcert` is the server's certificate.
+    let is_prisma = url.parameters().any(|(name, _)| name == "sslcert") && settings.get("ssl-key").is_none();
+    if let Some(file) = is_prisma.then(|| settings.take("ssl-cert")).flatten() {
+        settings.set_default("ssl-ca", &file, "the URL")?;
+    }
+    Ok(())
+}
+
+/// Adds the option files and the environment. Returns the socket in the system's files, which is only a last resort:
+/// most installations name one, and it must not divert a URL with `localhost` from TCP.
+fn add_defaults(
+    settings: &mut Settings,
+    environment: Environment<'_>,
+    system_files: &[&str],
+) -> Result<Option<String>, ClientError> {
+    let mut files = OptionFiles {
+        suffix: environment("MYSQL_GROUP_SUFFIX").unwrap_or_default(),
+        ..OptionFiles::default()
+    };
+    let mut system_socket = None;
+    if let Some(path) = settings.get("defaults-file") {
+        files.read(path.as_ref())?;
+    } else {
+        for path in system_files {
+            files.read_if_present(path.as_ref())?;
+        }
+        let sockets = files.options.extract_if(.., |option| option.name == "socket");
+        system_socket = sockets.last().and_then(|option| option.value);
+
+        let server_home = environment("MARIADB_HOME").or_else(|| environment("MYSQL_HOME"));
+        let server_file = server_home.map(|directory| Path::new(&directory).join("my.cnf"));
+        for path in [server_file, in_home(".my.cnf", environment)].iter().flatten() {
+            files.read_if_present(path)?;
         }
     }
-    found
+
+    // This file is encrypted, and may choose another server.
+    if let Some(path) = in_home(".mylogin.cnf", environment) {
+        let source = path.display().to_string();
+        if settings.get("host").or(settings.get("socket")).is_none() {
+            return Err(ClientError::Setting(format!(
+                "cannot read the login paths in {source}; add the host to the URL"
+            )));
+        }
+        files.notices.push(format!("ignoring the login paths in {source}"));
+    }
+
+    for option in files.options.iter().rev() {
+        let (name, value) = match (option.name.as_str(), option.value.as_deref()) {
+            // Without a value, it makes `mysql` prompt for one.
+            ("password", None) => continue,
+            ("skip-ssl" | "disable-ssl", None) => ("ssl", "false"),
+            ("skip-ssl-verify-server-cert" | "disable-ssl-verify-server-cert", None) => {
+                ("ssl-verify-server-cert", "false")
+            }
+            (name, value) => (name, value.unwrap_or("true")),
+        };
+        settings.set_default(name, value, &option.place)?;
+    }
+    settings.notices.append(&mut files.notices);
+    settings.add_variables(VARIABLES, environment)?;
+    Ok(system_socket)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_options_of_clients_are_read() {
-        let file = "[client]\nuser = a # me\npassword=\"x#= \"\n#user=b\nssl_ca=c\n[mysqld]\nuser=mysql";
-        let found = ["user", "password", "ssl-ca", "ssl-key"].map(|name| option(file, name));
-        assert_eq!(found, [Some("a"), Some("x#= "), Some("c"), None]);
+fn addresses(settings: &Settings, system_socket: Option<String>) -> Result<Vec<Address>, ClientError> {
+    let host = settings.get("host");
+    let is_local = host.is_none_or(|host| host == "localhost");
+    let has_socket = settings.get("socket").is_some() || host.is_none() && settings.get("port").is_none();
+    let uses_socket = settings.choice("protocol", &[("tcp", false), ("socket", true)])?;
+    if uses_socket.unwrap_or(is_local && has_socket) {
+        let usual = SOCKETS.into_iter().find(|path| Path::new(path).exists());
+        let socket = settings.get("socket").or(system_socket.as_deref()).or(usual);
+        return Ok(vec![Address::Socket(socket.unwrap_or(SOCKETS[0]).into())]);
     }
+
+    let hosts = hosts_with_ports(
+        host.unwrap_or("localhost"),
+        settings.get("port").unwrap_or_default(),
+        3306,
+    )?;
+    let address = |(host, port): (&str, u16)| match host.starts_with('/') {
+        true => Address::Socket(host.into()),
+        false => Address::tcp(host, port),
+    };
+    Ok(hosts.into_iter().map(address).collect())
+}
+
+fn security(settings: &Settings) -> Result<Security, ClientError> {
+    let file = |name| settings.get(name).map(PathBuf::from);
+    let mut roots = file("ssl-ca");
+    let has_explicit_mode = settings.get("ssl-mode").is_some();
+    let mode = match settings.tls_mode()? {
+        Some(Disable) => Disable,
+        _ if roots.take_if(|path| path == Path::new("system")).is_some() => VerifyFull,
+        // In the official client, naming an authority turns on its verification.
+        mode if roots.is_some() && (!has_explicit_mode || mode >= Some(Require)) => {
+            mode.unwrap_or(VerifyCa).max(VerifyCa)
+        }
+        mode => mode.unwrap_or(TlsMode::Prefer),
+    };
+
+    let versions = settings.get("tls-version");
+    let version = match versions.map(|list| (list.contains("TLSv1.2"), list.contains("TLSv1.3"))) {
+        None | Some((true, true)) => None,
+        Some((true, false)) => Some(TlsVersion::V12),
+        Some((false, true)) => Some(TlsVersion::V13),
+        Some((false, false)) => return Err(unsupported("tls-version", "the URL or an option file")),
+    };
+    let options = TlsOptions {
+        verification: mode.verification(),
+        roots,
+        identity: file("ssl-cert").map(|path| (path.clone(), file("ssl-key").unwrap_or(path))),
+        version,
+        ..TlsOptions::default()
+    };
+    Ok(Security {
+        mode,
+        tls: (mode != Disable).then(|| Tls::new(&options)).transpose()?,
+        allows_cleartext: settings.flag("enable-cleartext-plugin")? == Some(true),
+        server_key: file("server-public-key-path")
+            .map(|path| read_file(&path))
+            .transpose()?,
+        may_request_key: settings.flag("get-server-public-key")? != Some(false),
+    })
 }

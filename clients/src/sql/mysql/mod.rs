@@ -1,25 +1,30 @@
 //! The client for servers that use MySQL's protocol.
 
-mod login;
+mod handshake;
+pub(super) mod login;
+mod option_files;
 mod replication;
 pub(super) mod wire;
 
 use futures_util::future::BoxFuture;
 
-use self::login::MysqlLogin;
+use self::login::{MysqlLogin, SYSTEM_FILES};
 use super::dialect::{Dialect, Feature, Product, Promise};
 use super::service::SqlService;
+use super::settings;
 use super::wire::{SqlError, Wire, printable, try_query};
-use crate::{Api, Isolation};
+use crate::{Api, Environment, Isolation};
 
 pub(crate) static API: Api = Api {
     name: "mysql",
-    schemes: &["mysql", "mariadb"],
+    schemes: &["mysql", "mariadb", "mysql2"],
     node_url: "mysql://root@{client}",
     open: |endpoints, options| {
         // A new server has no database for tables.
-        let new_database = endpoints.iter().any(|endpoint| endpoint.url.path.is_empty());
-        let login = |endpoint| Ok(Box::new(MysqlLogin::new(endpoint, options.owns_servers)?) as _);
+        let new_database = options.owns_servers && endpoints.iter().any(|endpoint| endpoint.url.path.is_empty());
+        let sources: (Environment<'_>, _) = (&settings::variable, SYSTEM_FILES);
+        let login =
+            |endpoint| Ok(Box::new(MysqlLogin::new(endpoint, (!options.owns_servers).then_some(sources))?) as _);
         SqlService::open(
             &DIALECT,
             endpoints.into_iter().map(login),
@@ -34,14 +39,21 @@ pub(crate) static API: Api = Api {
 };
 
 pub(super) static DIALECT: Dialect = Dialect {
-    features: &[Feature::OnDuplicateKey, Feature::ForUpdate, Feature::Savepoint],
+    features: &[
+        Feature::OnDuplicateKey,
+        Feature::ForUpdate,
+        Feature::Savepoint,
+        Feature::Delete,
+        Feature::InsertSelect,
+    ],
     begin: |level| {
         vec![
             format!("SET TRANSACTION ISOLATION LEVEL {}", level.sql()),
             "START TRANSACTION".to_owned(),
         ]
     },
-    replica_level_max: Isolation::Serializable,
+    // At SERIALIZABLE, reads take locks, which can deadlock with the commit order of a parallel applier.
+    replica_level_max: Isolation::RepeatableRead,
     writable_role: replication::writable_role,
     write_group: replication::write_group,
     publications: &[],
@@ -53,11 +65,13 @@ pub(super) static DIALECT: Dialect = Dialect {
         "INSERT INTO {} VALUES (1)",
         "UPDATE {} SET val = 1",
     ],
+    current_schema: "DATABASE()",
     flush: "FLUSH LOCAL ENGINE LOGS",
     identify,
-    conflicts: &["1213", "1020", "1205", "1062"],
+    // 3101 is a failed certification in Group Replication. 8002 and 9007 are write conflicts in TiDB.
+    conflicts: &["1213", "1020", "1205", "1062", "3101", "8002", "9007"],
     duplicate_key: &["1062"],
-    failed_commits: &["1213", "1020", "1047"],
+    failed_commits: &["1213", "1020", "1047", "3101", "8002", "9007"],
     denials: &["1044", "1142", "1290"],
 };
 
@@ -81,15 +95,43 @@ fn identify(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Product, SqlError>> {
         product.is_known = is_mariadb || is_mysql;
         if is_mariadb && is_on(variable(wire, "innodb_snapshot_isolation").await?.as_deref()) {
             product.name.push_str(" with innodb_snapshot_isolation");
-            product.promises[Isolation::RepeatableRead as usize] = Promise::SnapshotIsolation;
+            product.promise(Isolation::RepeatableRead, Promise::SnapshotIsolation);
         }
         if is_on(variable(wire, "wsrep_on").await?.as_deref()) {
             // Galera compares only the writes of transactions on different nodes.
             product.name.push_str(" (Galera)");
-            product.promises[Isolation::Serializable as usize] = Promise::SnapshotIsolation;
+            product.promise(Isolation::Serializable, Promise::SnapshotIsolation);
+        }
+        if is_multi_primary_group(wire).await? {
+            // Members compare only writes, and may apply unrelated transactions in different orders.
+            product.name.push_str(" (multi-primary Group Replication)");
+            product.promise(Isolation::Serializable, Promise::ReadCommitted);
+            let consistency = variable(wire, "group_replication_consistency").await?;
+            product.has_stale_primaries =
+                !matches!(consistency.as_deref(), Some("BEFORE" | "AFTER" | "BEFORE_AND_AFTER"));
+            product.diverges_after_savepoints = true;
+        }
+        // Only the optimistic transactions of TiDB write to their snapshot.
+        if version.contains("TiDB") && variable(wire, "tidb_txn_mode").await?.as_deref() == Some("optimistic") {
+            product.is_known = true;
+            product.promise(Isolation::RepeatableRead, Promise::SnapshotIsolation);
+        }
+        // Each shard has its own transaction.
+        if version.contains("Vitess") {
+            product.is_known = true;
+            product.promise(Isolation::Serializable, Promise::ReadCommitted);
         }
         Ok(product)
     })
+}
+
+async fn is_multi_primary_group(wire: &mut dyn Wire) -> Result<bool, SqlError> {
+    let single_primary_mode = variable(wire, "group_replication_single_primary_mode").await?;
+    if !matches!(single_primary_mode.as_deref(), Some("0" | "OFF")) {
+        return Ok(false);
+    }
+    let group = variable(wire, "group_replication_group_name").await?;
+    Ok(group.is_some_and(|name| !name.is_empty() && name != "NULL"))
 }
 
 /// Returns a system variable, or `None` if the server does not have it.

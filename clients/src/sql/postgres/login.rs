@@ -1,82 +1,179 @@
-//! The settings of a connection to PostgreSQL, from the same sources as in libpq.
+//! The settings of a connection to PostgreSQL, from the same sources as in libpq: the connection string, then a service
+//! file, then the environment (<https://www.postgresql.org/docs/current/libpq-connect.html>).
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::hash::{BuildHasher as _, RandomState};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::wire::PostgresWire;
-use crate::net::read_file;
-use crate::sql::service::PUBLISH;
-use crate::sql::topology::PRIMARY;
-use crate::sql::wire::{Encryption, Login, SqlError, Wire, address, in_home, variable};
-use crate::{ClientError, Endpoint, Secret};
+use super::files::{add_service, find_password, password_file};
+use super::handshake::{self, Binding, Method, Security};
+use crate::net::{Tls, TlsOptions, TlsVersion, Verification};
+use crate::sql::address::{Address, Attempt, Candidates, hosts_with_ports};
+use crate::sql::settings::{Settings, TlsMode, Vocabulary, account_name, in_home, unsupported};
+use crate::sql::wire::{Login, SqlError, Wire, try_query};
+use crate::{ClientError, Endpoint, Environment, Secret, Url};
 
-const PARAMETERS: [&str; 10] = [
-    "user",
-    "password",
-    "sslmode",
-    "sslrootcert",
-    "sslcert",
-    "sslkey",
+static VOCABULARY: Vocabulary = Vocabulary {
+    honored: "host hostaddr port dbname=database user=username password passfile service servicefile options \
+        application_name fallback_application_name connect_timeout target_session_attrs=targetServerType \
+        load_balance_hosts sslrootcert sslcert sslkey sslcertmode sslsni sslnegotiation sslfactory \
+        ssl_min_protocol_version ssl_max_protocol_version channel_binding require_auth schema \
+        search_path=currentSchema statement_timeout lock_timeout idle_in_transaction_session_timeout",
+    tls_switches: &[
+        ("sslmode", None, None),
+        ("ssl", Some(TlsMode::Require), Some(TlsMode::Disable)),
+        ("requiressl", Some(TlsMode::Require), None),
+        ("sslaccept", None, None),
+    ],
+    // `sslpassword` matters only for an encrypted key, which is rejected when it is read.
+    ignored: "client_encoding keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout \
+        sslcompression sslpassword sslkeylogfile krbsrvname gsslib gssdelegation max_protocol_version timezone datestyle \
+        extra_float_digits loginTimeout prepareThreshold preparedStatementCacheQueries preferQueryMode binaryTransfer \
+        reWriteBatchedInserts defaultRowFetchSize stringtype loggerLevel logUnclosedConnections assumeMinServerVersion \
+        hostRecheckSeconds cancelSignalTimeout logServerErrorDetail charset binary_parameters statement_cache_mode \
+        disable_prepared_binary_result default_query_exec_mode statement_cache_capacity description_cache_capacity \
+        prefer_simple_protocol prepared_statement_cache_size prepared_statements command_timeout async_fallback \
+        uselibpqcompat workaround serverVersion",
+    unsupported: "gssencmode=disable=prefer=allow sslcrl sslcrldir requirepeer replication=0=false=off=no sslidentity \
+        min_protocol_version=3.0 scram_client_key scram_server_key oauth_issuer oauth_client_id oauth_client_secret \
+        oauth_scope socketFactory sslhostnameverifier authenticationPluginClassName readOnly=false",
+};
+
+/// The variables that also apply to a server that the run has started.
+const BASIC_VARIABLES: &str = "PGUSER=user PGPASSWORD=password PGPASSFILE=passfile PGDATABASE=dbname PGOPTIONS=options \
+    PGSSLMODE=sslmode PGSSLROOTCERT=sslrootcert PGSSLCERT=sslcert PGSSLKEY=sslkey";
+
+const OTHER_VARIABLES: &str = "PGHOST=host PGHOSTADDR=hostaddr PGPORT=port PGAPPNAME=application_name \
+    PGCONNECT_TIMEOUT=connect_timeout PGTARGETSESSIONATTRS=target_session_attrs PGLOADBALANCEHOSTS=load_balance_hosts \
+    PGREQUIRESSL=requiressl PGSSLCERTMODE=sslcertmode PGSSLSNI=sslsni PGSSLNEGOTIATION=sslnegotiation \
+    PGSSLMINPROTOCOLVERSION=ssl_min_protocol_version PGSSLMAXPROTOCOLVERSION=ssl_max_protocol_version \
+    PGCHANNELBINDING=channel_binding PGREQUIREAUTH=require_auth PGGSSENCMODE=gssencmode PGSSLCRL=sslcrl \
+    PGSSLCRLDIR=sslcrldir PGREQUIREPEER=requirepeer PGMINPROTOCOLVERSION=min_protocol_version";
+
+/// The settings that the server receives in the startup message.
+const STARTUP_SETTINGS: [&str; 5] = [
     "options",
-    "application_name",
-    PRIMARY,
-    PUBLISH,
+    "search_path",
+    "statement_timeout",
+    "lock_timeout",
+    "idle_in_transaction_session_timeout",
 ];
 
-pub(super) struct PostgresLogin {
+/// The default directories of the socket, in Linux distributions and in PostgreSQL's own build.
+const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
+/// The kind of server that `target_session_attrs` asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Any,
+    ReadWrite,
+    ReadOnly,
+    Primary,
+    Standby,
+    PreferStandby,
+}
+
+const TARGETS: &[(&str, Target)] = &[
+    ("any", Target::Any),
+    ("read-write", Target::ReadWrite),
+    ("read-only", Target::ReadOnly),
+    ("primary", Target::Primary),
+    ("standby", Target::Standby),
+    ("prefer-standby", Target::PreferStandby),
+    // The names in JDBC.
+    ("master", Target::Primary),
+    ("secondary", Target::Standby),
+    ("preferPrimary", Target::Any),
+    ("preferSecondary", Target::PreferStandby),
+];
+
+pub(in crate::sql) struct PostgresLogin {
     pub endpoint: Endpoint,
-    pub host: String,
-    pub port: u16,
+    pub candidates: Candidates,
+    /// The password for each address.
+    pub passwords: Vec<Option<Secret>>,
     pub user: String,
-    pub password: Option<Secret>,
-    pub encryption: Encryption,
+    pub security: Security,
     /// The parameters of the startup message.
     pub parameters: Vec<(&'static str, String)>,
+    target: Target,
+    settings: Settings,
 }
 
 impl PostgresLogin {
-    pub fn new(endpoint: Endpoint) -> Result<Self, ClientError> {
-        let url = &endpoint.url;
-        url.accept_only(&PARAMETERS)?;
-        let setting = |name: &str| {
-            let own = url.parameter(name).map(str::to_owned);
-            own.or_else(|| variable(&format!("PG{}", name.to_uppercase())))
-        };
-        let (host, port) = address(&endpoint, ["PGHOST", "PGPORT"], 5432)?;
-        let user = url
-            .user
-            .clone()
-            .or_else(|| setting("user"))
-            .or_else(|| variable("USER"));
+    pub fn new(endpoint: Endpoint, environment: Environment<'_>) -> Result<Self, ClientError> {
+        let mut settings = Settings::of_url(&VOCABULARY, &endpoint.url)?;
+        translate_drivers(&mut settings, &endpoint.url)?;
+        // The node of a system file has its own address.
+        if endpoint.node.is_none() {
+            add_service(&mut settings, environment)?;
+            settings.add_variables(OTHER_VARIABLES, environment)?;
+        }
+        settings.add_variables(BASIC_VARIABLES, environment)?;
+
+        let user = settings.get("user").map(str::to_owned).or_else(account_name);
         let user = user.unwrap_or_else(|| "postgres".to_owned());
-        let database = Some(url.path.clone()).filter(|path| !path.is_empty());
-        let database = database.or_else(|| variable("PGDATABASE")).unwrap_or(user.clone());
-        let password = match url.password.clone().or_else(|| setting("password").map(Secret::new)) {
-            Some(password) => Some(password),
-            None => find_password(&password_file()?, [&host, &port.to_string(), &database, &user]),
+        let database = settings.get("dbname").unwrap_or(&user).to_owned();
+        let file = match settings.get("password") {
+            Some(_) => String::new(),
+            None => password_file(&mut settings, environment)?,
         };
-        let files = [
-            ("sslrootcert", "root.crt"),
-            ("sslcert", "postgresql.crt"),
-            ("sslkey", "postgresql.key"),
-        ];
-        let files = files.map(|(name, file)| setting(name).or_else(|| in_home(&format!(".postgresql/{file}"))));
-        let application = url.parameter("application_name").unwrap_or("tribunal");
+
+        let mut addresses = Vec::new();
+        let mut passwords = Vec::new();
+        for (address, host, port) in servers(&settings)? {
+            let own = settings.get("password").map(Secret::new);
+            passwords.push(own.or_else(|| find_password(&file, [&host, &port.to_string(), &database, &user])));
+            addresses.push(address);
+        }
+
+        let application = settings
+            .get("application_name")
+            .or(settings.get("fallback_application_name"));
         let mut parameters = vec![
             ("user", user.clone()),
             ("database", database),
-            ("application_name", application.to_owned()),
+            ("application_name", application.unwrap_or("tribunal").to_owned()),
         ];
-        parameters.extend(setting("options").map(|options| ("options", options)));
+        parameters.extend(
+            STARTUP_SETTINGS
+                .iter()
+                .filter_map(|name| Some((*name, settings.get(name)?.to_owned()))),
+        );
+
         Ok(Self {
-            encryption: Encryption::new(setting("sslmode").as_deref(), files)?,
+            candidates: Candidates::new(addresses, connect_timeout(&settings)?),
+            security: security(&settings, environment)?,
+            target: settings.choice("target_session_attrs", TARGETS)?.unwrap_or(Target::Any),
             endpoint,
-            host,
-            port,
+            passwords,
             user,
-            password,
             parameters,
+            settings,
+        })
+    }
+
+    async fn attempt(&self, index: usize) -> Result<Attempt<Box<dyn Wire>>, SqlError> {
+        let mut wire: Box<dyn Wire> = Box::new(handshake::connect(self, index).await?);
+        if self.target == Target::Any && self.candidates.addresses.len() == 1 {
+            return Ok(Attempt::Suitable(wire));
+        }
+
+        let sql = match self.target {
+            Target::ReadWrite | Target::ReadOnly => "SHOW transaction_read_only",
+            _ => "SELECT pg_is_in_recovery()",
+        };
+        let rows = try_query(&mut *wire, sql).await?;
+        let is_read_only = rows.is_some_and(|rows| matches!(rows.value(), "on" | "t"));
+        Ok(match (self.target, is_read_only) {
+            // Any server is allowed, but a run needs one that it can write to.
+            (Target::Any, true) | (Target::PreferStandby, false) => Attempt::SecondChoice(wire),
+            (Target::ReadWrite | Target::Primary, true) | (Target::ReadOnly | Target::Standby, false) => {
+                Attempt::Unsuitable("the server does not match target_session_attrs")
+            }
+            _ => Attempt::Suitable(wire),
         })
     }
 }
@@ -86,46 +183,183 @@ impl Login for PostgresLogin {
         &self.endpoint
     }
 
+    fn notices(&self) -> &[String] {
+        &self.settings.notices
+    }
+
+    fn schema(&self) -> Option<&str> {
+        self.settings.get("schema")
+    }
+
     fn connect(&self) -> BoxFuture<'_, Result<Box<dyn Wire>, SqlError>> {
-        Box::pin(async { Ok(Box::new(PostgresWire::connect(self).await?) as _) })
+        Box::pin(self.candidates.connect(|index| self.attempt(index)))
     }
 }
 
-/// Returns the text of the password file. Like libpq, it ignores a file that other users can access.
-fn password_file() -> Result<String, ClientError> {
-    let is_private = |path: &String| std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 == 0);
-    let path = variable("PGPASSFILE").or_else(|| in_home(".pgpass")).filter(is_private);
-    path.map_or(Ok(String::new()), |path| read_file(path.as_ref()))
+/// Rewrites the parameters to which other drivers give another meaning than libpq.
+fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
+    let is_validating = match settings.get("sslfactory") {
+        None | Some("org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory") => true,
+        Some("org.postgresql.ssl.NonValidatingFactory") => false,
+        Some(_) => return Err(unsupported("sslfactory", "the URL")),
+    };
+    let is_jdbc = url.full_scheme.starts_with("jdbc:");
+    let asks_for_tls = url
+        .parameter("ssl")
+        .is_some_and(|value| value.is_empty() || value.eq_ignore_ascii_case("true"));
+    if is_jdbc && asks_for_tls && settings.get("sslmode").is_none() {
+        settings.set("sslmode", if is_validating { "verify-full" } else { "require" });
+    }
+
+    // For Prisma, `sslcert` is the server's certificate.
+    let is_prisma = settings.get("sslaccept").is_some() && settings.get("sslkey").is_none();
+    if let Some(file) = is_prisma.then(|| settings.take("sslcert")).flatten() {
+        settings.set_default("sslrootcert", &file, "the URL")?;
+    }
+
+    // SQLAlchemy lists several servers as `host=a:1&host=b:2`.
+    let hosts = Vec::from_iter(
+        url.parameters()
+            .filter(|(name, _)| *name == "host")
+            .map(|(_, host)| host),
+    );
+    let with_ports = hosts
+        .iter()
+        .map(|host| host.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()));
+    if let Some(pairs) = with_ports.collect::<Option<Vec<_>>>().filter(|pairs| !pairs.is_empty()) {
+        let (hosts, ports): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+        settings.set("host", &hosts.join(","));
+        settings.set("port", &ports.join(","));
+    } else if url.full_scheme.contains('+') && hosts.len() > 1 {
+        settings.set("host", &hosts.join(","));
+    }
+    Ok(())
 }
 
-/// Returns the password of the first line `host:port:database:user:password` that matches.
-fn find_password(file: &str, wanted: [&str; 4]) -> Option<Secret> {
-    file.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
-        let (mut fields, mut chars) = (vec![String::new()], line.chars());
-        while let Some(c) = chars.next() {
-            match c {
-                ':' => fields.push(String::new()),
-                '\\' => fields.last_mut()?.extend(chars.next()),
-                c => fields.last_mut()?.push(c),
+/// Returns each address, with the host and the port under which the password file lists it.
+fn servers(settings: &Settings) -> Result<Vec<(Address, String, u16)>, ClientError> {
+    let hosts = settings.get("host").or(settings.get("hostaddr")).unwrap_or_default();
+    let hosts = hosts_with_ports(hosts, settings.get("port").unwrap_or_default(), 5432)?;
+    let mut numeric = Vec::from_iter(settings.get("hostaddr").into_iter().flat_map(|list| list.split(',')));
+    if !numeric.is_empty() && numeric.len() != hosts.len() {
+        return Err(ClientError::Setting("give one `hostaddr` for each host".to_owned()));
+    }
+    numeric.resize(hosts.len(), "");
+
+    let mut servers = Vec::new();
+    for ((host, port), numeric) in hosts.into_iter().zip(numeric) {
+        let socket = |directory: &str| Path::new(directory).join(format!(".s.PGSQL.{port}"));
+        let host = if host.is_empty() { numeric } else { host };
+        let address = match host {
+            "" => {
+                let existing = SOCKET_DIRECTORIES.map(socket).into_iter().find(|path| path.exists());
+                Address::Socket(existing.unwrap_or_else(|| socket(SOCKET_DIRECTORIES[0])))
             }
-        }
-        let matches = wanted
-            .iter()
-            .zip(&fields)
-            .all(|(wanted, own)| own == "*" || own == wanted);
-        fields.get(4).filter(|_| matches).map(Secret::new)
+            _ if !numeric.is_empty() => Address::Tcp {
+                host: host.to_owned(),
+                dialed: numeric.to_owned(),
+                port,
+            },
+            _ if host.starts_with(['/', '@']) => Address::Socket(socket(host)),
+            _ => Address::tcp(host, port),
+        };
+        let is_default = host.is_empty() || host == SOCKET_DIRECTORIES[0];
+        servers.push((address, if is_default { "localhost" } else { host }.to_owned(), port));
+    }
+
+    let choices = [("disable", false), ("random", true), ("false", false), ("true", true)];
+    if settings.choice("load_balance_hosts", &choices)? == Some(true) {
+        let first = RandomState::new().hash_one(0) as usize % servers.len();
+        servers.rotate_left(first);
+    }
+    Ok(servers)
+}
+
+fn connect_timeout(settings: &Settings) -> Result<Option<Duration>, ClientError> {
+    let seconds = settings
+        .get("connect_timeout")
+        .map(|text| text.trim().parse::<i32>())
+        .transpose();
+    let seconds =
+        seconds.map_err(|_| ClientError::Setting("`connect_timeout` must be a number of seconds".to_owned()))?;
+    let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+    Ok(seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs))
+}
+
+fn security(settings: &Settings, environment: Environment<'_>) -> Result<Security, ClientError> {
+    let file = |name, usual: &str| {
+        let own = settings.get(name).map(PathBuf::from);
+        own.or_else(|| in_home(&format!(".postgresql/{usual}"), environment))
+    };
+    let bindings = [
+        ("disable", Binding::Disable),
+        ("prefer", Binding::Prefer),
+        ("require", Binding::Require),
+    ];
+    let binding = settings
+        .choice("channel_binding", &bindings)?
+        .unwrap_or(Binding::Prefer);
+    let is_direct = settings.choice("sslnegotiation", &[("postgres", false), ("direct", true)])? == Some(true);
+
+    let mut mode = settings.tls_mode()?.unwrap_or(TlsMode::Prefer);
+    let mut roots = file("sslrootcert", "root.crt");
+    // Anyone can get a certificate from one of the system's authorities, so only its name proves something.
+    if roots.take_if(|path| path == Path::new("system")).is_some() {
+        mode = TlsMode::VerifyFull;
+    }
+    // Below verify-ca, libpq verifies the authority exactly if the file exists.
+    roots.take_if(|path| mode < TlsMode::VerifyCa && !path.exists());
+    let verification = match (&roots, binding) {
+        (Some(_), _) => Verification::Authority,
+        (None, Binding::Require) => Verification::Key,
+        (None, _) => Verification::None,
+    };
+    let verification = verification.max(mode.verification());
+
+    if let Some(list) = file("sslcrl", "root.crl").filter(|_| verification >= Verification::Authority) {
+        return Err(unsupported("sslcrl", &list.display().to_string()));
+    }
+    if is_direct && mode < TlsMode::Require {
+        return Err(ClientError::Setting(
+            "sslnegotiation=direct needs sslmode=require".to_owned(),
+        ));
+    }
+
+    let sends_certificate = match settings.get("sslcertmode") {
+        None | Some("allow") => true,
+        Some("disable") => false,
+        Some(_) => return Err(unsupported("sslcertmode", "the connection string or the environment")),
+    };
+    let certificate = file("sslcert", "postgresql.crt").filter(|path| sends_certificate && path.exists());
+    let options = TlsOptions {
+        verification,
+        roots,
+        identity: certificate.map(|path| (path.clone(), file("sslkey", "postgresql.key").unwrap_or(path))),
+        version: tls_version(settings)?,
+        hides_host: settings.flag("sslsni")? == Some(false),
+        protocol: is_direct.then_some("postgresql"),
+    };
+    Ok(Security {
+        mode,
+        tls: (mode != TlsMode::Disable).then(|| Tls::new(&options)).transpose()?,
+        #[cfg(test)]
+        verification,
+        is_direct,
+        binding,
+        methods: Method::allowed_by(settings.get("require_auth"))?,
     })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_matching_line_of_the_password_file_counts() {
-        let file = "#h:1:d:u:comment\nh:1:d\nother:*:*:*:no\nh:*:d:u:a\\:b\\\\\n*:*:*:v:last";
-        assert_eq!(find_password(file, ["h", "1", "d", "u"]), Some(Secret::new("a:b\\")));
-        assert_eq!(find_password(file, ["h", "1", "d", "v"]), Some(Secret::new("last")));
-        assert_eq!(find_password(file, ["h", "1", "e", "u"]), None);
+fn tls_version(settings: &Settings) -> Result<Option<TlsVersion>, ClientError> {
+    let versions = [("TLSv1", 0), ("TLSv1.1", 1), ("TLSv1.2", 2), ("TLSv1.3", 3)];
+    let oldest = settings.choice("ssl_min_protocol_version", &versions)?.unwrap_or(2);
+    let newest = settings.choice("ssl_max_protocol_version", &versions)?.unwrap_or(3);
+    match (oldest, newest) {
+        (..=2, 3) => Ok(None),
+        (..=2, 2) => Ok(Some(TlsVersion::V12)),
+        (3, 3) => Ok(Some(TlsVersion::V13)),
+        _ => Err(ClientError::Setting(
+            "`ssl_max_protocol_version` must allow TLSv1.2 or TLSv1.3".to_owned(),
+        )),
     }
 }

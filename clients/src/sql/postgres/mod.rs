@@ -1,8 +1,9 @@
 //! The client for servers that use PostgreSQL's protocol.
 
-mod login;
+mod files;
+mod handshake;
+pub(super) mod login;
 mod replication;
-mod scram;
 pub(super) mod wire;
 
 use futures_util::future::BoxFuture;
@@ -10,17 +11,18 @@ use futures_util::future::BoxFuture;
 use self::login::PostgresLogin;
 use super::dialect::{Dialect, Feature, Product, Promise};
 use super::service::SqlService;
+use super::settings::variable;
 use super::wire::{SqlError, Wire, printable};
 use crate::{Api, Isolation};
 
 pub(crate) static API: Api = Api {
     name: "postgres",
-    schemes: &["postgres", "postgresql"],
+    schemes: &["postgres", "postgresql", "cockroachdb", "yugabytedb"],
     node_url: "postgres://postgres@{client}/postgres?sslmode=prefer",
     open: |endpoints, options| {
         let logins = endpoints
             .into_iter()
-            .map(|endpoint| Ok(Box::new(PostgresLogin::new(endpoint)?) as _));
+            .map(|endpoint| Ok(Box::new(PostgresLogin::new(endpoint, &variable)?) as _));
         SqlService::open(&DIALECT, logins, options, None)
     },
     workloads: super::WORKLOADS,
@@ -35,6 +37,10 @@ pub(super) static DIALECT: Dialect = Dialect {
         Feature::Merge,
         Feature::ForUpdate,
         Feature::Savepoint,
+        Feature::Delete,
+        Feature::InsertSelect,
+        Feature::Sleep,
+        Feature::PlannerSettings,
         Feature::LockTimeout,
         Feature::DeadlockTimeout,
     ],
@@ -47,6 +53,7 @@ pub(super) static DIALECT: Dialect = Dialect {
     is_read_only: "SELECT pg_is_in_recovery()",
     // The creator of a table has every permission on it.
     permission_checks: &["CREATE TABLE {} (twice INT, twice INT)"],
+    current_schema: "current_schema()",
     flush: "CHECKPOINT",
     identify,
     conflicts: &["40001", "40P01", "23505", "55P03"],
@@ -60,15 +67,20 @@ fn identify(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Product, SqlError>> {
 }
 
 fn product(version: &str) -> Product {
-    // Compatible servers imitate the start of this text. YugabyteDB also has its end.
-    let is_known = version.starts_with("PostgreSQL ") && version.contains("compiled by") && !version.contains("-YB-");
     let name = version.split(" on ").next().and_then(|name| name.split(" (").next());
-    let mut product = Product::unknown(name.unwrap_or(version).to_owned());
-    if is_known {
-        product.is_known = true;
-        // https://www.postgresql.org/docs/current/transaction-iso.html
-        product.promises[Isolation::ReadUncommitted as usize] = Promise::ReadCommitted;
-        product.promises[Isolation::RepeatableRead as usize] = Promise::SnapshotIsolation;
+    let name = name.unwrap_or(version);
+    let mut product = Product::unknown(match name.split_once("-YB-") {
+        Some((_, release)) => format!("YugabyteDB {release}"),
+        None => name.to_owned(),
+    });
+
+    // Compatible servers imitate the start of this text, and only YugabyteDB also has its end.
+    product.is_known =
+        version.starts_with("PostgreSQL ") && version.contains("compiled by") || version.starts_with("CockroachDB ");
+    if product.is_known {
+        // All three have these levels, or run a stronger one instead. Source: https://github.com/ept/hermitage
+        product.promise(Isolation::ReadUncommitted, Promise::ReadCommitted);
+        product.promise(Isolation::RepeatableRead, Promise::SnapshotIsolation);
     }
     product
 }
@@ -78,21 +90,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_postgresql_itself_is_held_to_snapshot_isolation() {
-        let real = product("PostgreSQL 15.8 (Debian 15.8-0) on x86_64-pc-linux-gnu, compiled by gcc");
-        assert_eq!(
-            (&*real.name, real.promises[2]),
-            ("PostgreSQL 15.8", Promise::SnapshotIsolation)
-        );
-        for other in [
-            "PostgreSQL 15.5",
-            "CockroachDB CCL v24.1",
-            "PostgreSQL 11.2-YB-2.20 on x86, compiled by clang",
+    fn only_known_products_are_held_to_snapshot_isolation() {
+        for (version, name) in [
+            (
+                "PostgreSQL 15.8 (Debian 15.8-0) on x86_64, compiled by gcc",
+                "PostgreSQL 15.8",
+            ),
+            (
+                "PostgreSQL 11.2-YB-2.20.1 on x86_64, compiled by clang",
+                "YugabyteDB 2.20.1",
+            ),
+            ("CockroachDB CCL v24.1 (x86_64)", "CockroachDB CCL v24.1"),
         ] {
-            assert_eq!(
-                (product(other).is_known, product(other).promises[2]),
-                (false, Promise::ReadCommitted)
-            );
+            let known = product(version);
+            assert_eq!((&*known.name, known.promises[2]), (name, Promise::SnapshotIsolation));
         }
+
+        let other = product("PostgreSQL 15.5");
+        assert_eq!((other.is_known, other.promises[2]), (false, Promise::ReadCommitted));
     }
 }

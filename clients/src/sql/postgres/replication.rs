@@ -11,7 +11,7 @@ pub(super) const PUBLICATIONS: &[&str] = &[
     "SELECT pubname FROM pg_catalog.pg_publication WHERE puballtables",
     "SELECT pubname FROM pg_catalog.pg_publication p \
      JOIN pg_catalog.pg_publication_namespace ON pnpubid = p.oid \
-     JOIN pg_catalog.pg_namespace n ON pnnspid = n.oid WHERE nspname = current_schema()",
+     JOIN pg_catalog.pg_namespace n ON pnnspid = n.oid WHERE nspname = {}",
 ];
 
 const SUBSCRIPTIONS: &str = "SELECT subname FROM pg_catalog.pg_subscription \

@@ -123,7 +123,8 @@ pub(crate) fn resolve(
     );
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
     // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
-    let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / profile.slowdown;
+    let slowdown = profile.slowdown * f64::from(capabilities.system.slowdown);
+    let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / slowdown;
     let (specification, consistency) = guarantee(config, &capabilities.system, &*clients.workload)?;
     let checks = CheckSpec {
         history: history_checks(&request, clients.workload.name(), specification, registry)?,
@@ -144,7 +145,12 @@ pub(crate) fn resolve(
         reason,
     });
     let mut spec = RunSpec {
-        config: config.clone(),
+        config: RunConfig {
+            op_timeout: config
+                .op_timeout
+                .or((capabilities.system.slowdown > 1).then_some(defaults.op_timeout)),
+            ..config.clone()
+        },
         system: capabilities.system.clone(),
         seed: request.seed,
         time_limit,
@@ -394,7 +400,7 @@ fn with_defaults(mut config: RunConfig, defaults: &Defaults, profile: &Profile) 
     config.workload.get_or_insert_with(|| DEFAULT_WORKLOAD.to_owned());
     config.concurrency.get_or_insert(defaults.concurrency);
     config.time_limit.get_or_insert(defaults.time_limit);
-    config.op_timeout = Some(config.op_timeout());
+    config.op_timeout.get_or_insert(defaults.op_timeout);
     config.liveness_bound.get_or_insert(DEFAULT_LIVENESS_BOUND);
     config.disk = config.disk.or(defaults.disk.map(str::to_owned));
     if !defaults.depend_on_seed {

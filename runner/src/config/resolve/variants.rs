@@ -9,6 +9,7 @@ use std::time::Duration;
 use tribunal_checker::Consistency;
 use tribunal_clients::Setup;
 use tribunal_history::{FaultKind, Schedule, SimulatedPlan};
+use tribunal_workload::KeyRotation;
 use tribunal_workload::definition::Workload;
 
 use crate::config::Check;
@@ -112,15 +113,16 @@ impl RunSpec {
         spec
     }
 
-    /// Returns the run with the model and the functions that a built-in client has found on its server.
-    pub(crate) fn on_server(&self, setup: &Setup) -> Self {
+    /// Returns the run with the model and the functions that a built-in client has found on its server, and further checks.
+    pub(crate) fn on_server(&self, setup: &Setup, checks: Vec<Arc<dyn Check>>) -> Self {
         let mut spec = self.clone();
         let requested = spec.checks.options.consistency;
         spec.checks.options.consistency = requested.or_else(|| Consistency::named(setup.consistency?));
         for functions in spec.system.functions.values_mut() {
             functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
         }
-        spec.system.key_rotation = Some(Default::default());
+        spec.system.key_rotation = Some(KeyRotation::new(setup.has_ranges));
+        spec.checks.history.extend(checks);
         spec
     }
 }

@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 
 pub use tribunal_clients::redact_argument;
-use tribunal_clients::{has_secret, redact_message};
+use tribunal_clients::{Url, has_secret, redact_message};
 
 /// The commands that pass the arguments after `--` to another program.
 const FORWARDING_COMMANDS: [&str; 2] = ["maelstrom", "__child"];
@@ -44,7 +44,10 @@ pub fn reject_misplaced_urls(arguments: &[OsString]) -> Result<(), MisplacedUrl>
 /// Returns true if the whole value is a URL. A command or an option of a system file may legitimately contain one.
 fn is_url(argument: &str) -> bool {
     let Some((before, _)) = argument.trim_start().split_once("://") else {
-        return false;
+        // A single `password=...` may be meant for something else.
+        return argument
+            .parse::<Url>()
+            .is_ok_and(|url| !url.host.is_empty() || !url.path.is_empty());
     };
     let scheme = match before.split_once('=') {
         Some((flag, value)) if flag.starts_with('-') => value,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tribunal_clients::{BuiltInClient, ClientError, Connection};
-use tribunal_maelstrom::Body;
+use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::Failure;
 
 /// The connection of one client to one endpoint, which is opened again when necessary.
@@ -80,7 +80,16 @@ impl BuiltInConnection {
         if let Some(number) = self.number {
             self.client.record(number, statements);
         }
-        let response = response.map_err(|_| Failure::Deadline)?;
+        let response = match response {
+            Ok(response) => response,
+            Err(_) if connection.is_harmless_to_abandon() => {
+                return Ok(Body::error(
+                    ErrorCode::TEMPORARILY_UNAVAILABLE,
+                    "the transaction timed out before its commit",
+                ));
+            }
+            Err(_) => return Err(Failure::Deadline),
+        };
         self.state = State::Open(connection).into();
         Ok(response)
     }

@@ -3,6 +3,8 @@
 //! A transaction has no effect unless its `COMMIT` is sent, so every failure before that is definite. Afterward, only
 //! the errors in [`Dialect::failed_commits`] are.
 
+mod ranges;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_maelstrom::{Body, ErrorCode, Value, json};
 
+use self::ranges::{range_length, range_of};
 use super::dialect::{Dialect, Feature, Promise};
 use super::overlap::OverlapCounter;
 use super::statements::{Change, Row, is_plain};
@@ -34,10 +37,22 @@ pub(super) struct Plan {
     pub level: Isolation,
     pub promise: Promise,
     pub tables: Vec<String>,
+    /// The tables that the ranges use in turn.
+    pub range_tables: Vec<String>,
     pub features: Vec<Feature>,
     /// True if a client of a replica runs its read-only transactions there.
     pub reads_replicas: bool,
     pub overlaps: OverlapCounter,
+}
+
+impl Plan {
+    /// Returns the result of a transaction's read, given the text in the row.
+    fn value(&self, text: Option<String>) -> Value {
+        match self.workload.as_str() {
+            "append" => Value::from_iter(text.iter().flat_map(|list| list.split(',')).map(stored)),
+            _ => text.as_deref().map(stored).into(),
+        }
+    }
 }
 
 /// The connections of one client.
@@ -51,6 +66,8 @@ pub(super) struct Session {
     replica: Option<Box<dyn Wire>>,
     /// True if the current transaction runs on the replica.
     is_on_replica: bool,
+    /// True from the moment at which `COMMIT` may be sent until the next transaction.
+    is_committing: bool,
     is_open: bool,
     rng: ChaCha8Rng,
     statements: Vec<String>,
@@ -115,6 +132,7 @@ impl Session {
             write_rule,
             replica,
             is_on_replica: false,
+            is_committing: false,
             is_open: true,
             rng,
             statements: Vec::new(),
@@ -131,8 +149,16 @@ impl Session {
             Ok(rows) if sql.starts_with("SELECT val") && rows.rows.len() == 1 => {
                 sql.extend([" -- ", &super::wire::printable(rows.value())]);
             }
+            Ok(rows) if sql.contains(" BETWEEN ") && !rows.rows.is_empty() => {
+                let rows = Vec::from_iter(rows.rows.iter().map(|row| row.join(" = ")));
+                sql.extend([" -- ", &super::wire::printable(&rows.join("; "))]);
+            }
             Ok(rows) if sql.starts_with("SELECT") => sql.push_str(&format!(" -- {} rows", rows.rows.len())),
-            Ok(rows) if sql.starts_with("UPDATE") && rows.affected == 0 => sql.push_str(" -- 0 rows"),
+            Ok(rows)
+                if rows.affected == 0 && ["UPDATE", "DELETE", "INSERT"].iter().any(|verb| sql.starts_with(verb)) =>
+            {
+                sql.push_str(" -- 0 rows")
+            }
             Ok(_) => {}
             Err(error) => sql.push_str(&format!(" -- {error}")),
         }
@@ -141,6 +167,7 @@ impl Session {
     }
 
     async fn transaction(&mut self, kind: &str, request: &Body) -> Body {
+        self.is_committing = false;
         self.is_on_replica = is_read_only(kind, request) && self.replica.is_some() && self.plan.reads_replicas;
         let response = match self.begin_and_perform(kind, request).await {
             Ok(response) => response,
@@ -153,6 +180,8 @@ impl Session {
                 };
             }
         };
+
+        self.is_committing = true;
         match self.query("COMMIT").await {
             Ok(_) => response,
             Err(error) if error.is_one_of(self.dialect.failed_commits) => {
@@ -184,7 +213,12 @@ impl Session {
         let mut begin = (self.dialect.begin)(level);
         if let Some(last) = begin.last_mut() {
             // In the same message, to save round trips.
+            let steps = request
+                .get("txn")
+                .and_then(Value::as_array)
+                .map_or(&[][..], Vec::as_slice);
             let settings = plan.features.iter().filter_map(|feature| feature.setting());
+            let settings = settings.chain(self.scan_setting(&plan, steps));
             last.extend(settings.flat_map(|setting| ["; ", setting]));
         }
         for sql in begin {
@@ -203,8 +237,9 @@ impl Session {
                     .clone();
                 // A pause after a single read would only delay the final reads.
                 let pauses = !matches!(&steps[..], [only] if only[0] == "r");
-                for step in &mut steps {
-                    self.step(&plan, step).await?;
+                let mut done = 0;
+                while done < steps.len() {
+                    done += self.statement(&plan, &mut steps[done..]).await?;
                     if pauses {
                         self.pause().await;
                     }
@@ -262,41 +297,43 @@ impl Session {
         Ok(ok)
     }
 
-    /// Performs a step of a transaction, and fills in its result.
-    async fn step(&mut self, plan: &Plan, step: &mut Value) -> Result<(), Abort> {
-        let Some([function, name, value]) = step.as_array_mut().map(Vec::as_mut_slice) else {
-            return Err(invalid_request());
-        };
-        let name = key(Some(name))?;
-        match function.as_str() {
-            Some("append") => self.write(plan, &name, Change::Append(integer(Some(value))?)).await?,
-            Some("w") => self.write(plan, &name, Change::Set(integer(Some(value))?)).await?,
-            Some("r") if plan.workload == "append" => {
-                let list = self.read(plan, &name).await?;
-                *value = Value::from_iter(list.iter().flat_map(|list| list.split(',')).map(stored));
-            }
-            Some("r") => *value = self.read(plan, &name).await?.as_deref().map(stored).into(),
-            _ => return Err(invalid_request()),
+    /// Performs the first steps of a transaction that belong together, and fills in their results. Returns their number.
+    async fn statement(&mut self, plan: &Plan, steps: &mut [Value]) -> Result<usize, Abort> {
+        if let length @ 1.. = range_length(steps) {
+            return self.read_range(plan, steps, length).await;
         }
-        Ok(())
+
+        let step = &mut steps[0];
+        let name = key(step.get(1))?;
+        match Change::of_step(step) {
+            Some(change) => self.write(plan, &name, change).await?,
+            None if step[0] == "r" && step.get(2).is_some() => step[2] = plan.value(self.read(plan, &name).await?),
+            None => return Err(invalid_request()),
+        }
+        Ok(1)
     }
 
     fn row<'a>(&mut self, plan: &'a Plan, key: &'a str) -> Row<'a> {
-        let index = key.bytes().map(usize::from).sum::<usize>() % plan.tables.len();
-        Row {
-            table: &plan.tables[index],
-            key,
-            column: if self.rng.random_bool(SECONDARY_KEY_SHARE) {
-                "sk"
-            } else {
-                "id"
-            },
+        if let Some(index) = range_of(key).and_then(|range| range.checked_rem(plan.range_tables.len())) {
+            return Row::new(&plan.range_tables[index], key);
         }
+
+        let index = key.bytes().map(usize::from).sum::<usize>() % plan.tables.len();
+        let mut row = Row::new(&plan.tables[index], key);
+        if self.rng.random_bool(SECONDARY_KEY_SHARE) {
+            row.column = "sk";
+        }
+        row
+    }
+
+    /// Returns true if a read may lock its rows. On a replica, that could stall the replication.
+    fn may_lock(&self, plan: &Plan) -> bool {
+        plan.features.contains(&Feature::ForUpdate) && !self.is_on_replica
     }
 
     /// Returns the value of a key. If the server wrongly has several rows for it, their values form a list.
     async fn read(&mut self, plan: &Plan, key: &str) -> Result<Option<String>, Abort> {
-        let may_lock = plan.features.contains(&Feature::ForUpdate) && !self.is_on_replica;
+        let may_lock = self.may_lock(plan);
         let select = self
             .row(plan, key)
             .select(self.rng.random_bool(LOCKING_SHARE) && may_lock);
@@ -304,11 +341,17 @@ impl Session {
         Ok((!rows.is_empty()).then(|| rows.concat().join(",")))
     }
 
-    /// Changes a row, or inserts it, in one of the ways that the server supports.
     async fn write(&mut self, plan: &Plan, key: &str, change: Change) -> Result<(), Abort> {
         let row = self.row(plan, key);
-        let is_way = |feature: &Feature| *feature != Feature::ForUpdate && feature.setting().is_none();
-        let ways: Vec<Feature> = plan.features.iter().copied().filter(is_way).collect();
+        match range_of(key).filter(|_| !plan.range_tables.is_empty()) {
+            Some(_) => self.write_in_range(plan, row, change).await,
+            None => self.write_row(plan, row, change).await,
+        }
+    }
+
+    /// Changes a row, or inserts it, in one of the ways that the server supports.
+    async fn write_row(&mut self, plan: &Plan, row: Row<'_>, change: Change) -> Result<(), Abort> {
+        let ways = Vec::from_iter(Feature::UPSERTS.into_iter().filter(|way| plan.features.contains(way)));
         // The last choice is an update and an insert, which every server has.
         let way = ways.get(self.rng.random_range(0..=ways.len())).copied();
         let written = match way.and_then(|way| row.upsert(way, change)) {
@@ -396,7 +439,7 @@ impl Session {
     async fn rows(&mut self) -> Result<Vec<String>, SqlError> {
         let (plan, mut lines) = (Arc::clone(&self.plan), Vec::new());
         let columns = if plan.workload == "set" { "val" } else { "id, val" };
-        for table in &plan.tables {
+        for table in plan.tables.iter().chain(&plan.range_tables) {
             let rows = self.query(format!("SELECT {columns} FROM {table}")).await?.rows;
             lines.extend(rows.iter().map(|row| row.join(" ")));
         }
@@ -425,6 +468,10 @@ impl Connection for Session {
 
     fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    fn is_harmless_to_abandon(&self) -> bool {
+        !self.is_committing
     }
 
     fn take_statements(&mut self) -> Vec<String> {

@@ -1,0 +1,195 @@
+//! The three ways to write an object, each with an optional condition.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quick_xml::escape::escape;
+
+use super::http::{Http, Request, RequestError, Response};
+use super::sign::encode_path;
+use super::xml;
+
+/// A way to write an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    Put,
+    Copy,
+    Multipart,
+}
+
+impl Method {
+    pub const OTHERS: [Self; 2] = [Self::Copy, Self::Multipart];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Put => "PUT",
+            Self::Copy => "copy",
+            Self::Multipart => "multipart upload",
+        }
+    }
+}
+
+/// A condition on the object that a request replaces or deletes.
+pub(super) struct Condition {
+    pub header: &'static str,
+    value: String,
+}
+
+impl Condition {
+    pub fn matches(tag: String) -> Self {
+        Self {
+            header: "if-match",
+            value: tag,
+        }
+    }
+
+    pub fn absent() -> Self {
+        Self {
+            header: "if-none-match",
+            value: "*".to_owned(),
+        }
+    }
+}
+
+impl Request {
+    pub fn condition(self, condition: Option<&Condition>) -> Self {
+        match condition {
+            Some(condition) => self.header(condition.header, &condition.value),
+            None => self,
+        }
+    }
+}
+
+/// The multipart uploads that may not have ended. A listing of objects does not show them.
+#[derive(Default)]
+pub(super) struct OpenUploads {
+    /// The name of the object and the ID of each upload.
+    known: Mutex<BTreeSet<(String, String)>>,
+    /// True once the start of one was sent. Its response, with the ID, may have been lost.
+    has_started: AtomicBool,
+}
+
+impl OpenUploads {
+    fn known(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn unprepared(error: RequestError) -> RequestError {
+    RequestError::Unprepared(error.into())
+}
+
+impl Http {
+    /// Writes an object. Only the last request of a method changes it, and only that one has the condition.
+    pub async fn write(
+        &mut self,
+        method: Method,
+        name: &str,
+        content: &str,
+        condition: Option<&Condition>,
+        uploads: &OpenUploads,
+    ) -> Result<Response, RequestError> {
+        match method {
+            Method::Put => {
+                self.send(Request::object("PUT", name).condition(condition).body(content))
+                    .await
+            }
+            Method::Copy => self.copy(name, content, condition).await,
+            Method::Multipart => self.upload(name, content, condition, uploads).await,
+        }
+    }
+
+    async fn copy(
+        &mut self,
+        name: &str,
+        content: &str,
+        condition: Option<&Condition>,
+    ) -> Result<Response, RequestError> {
+        // Each content has its own source, so that a delayed copy cannot pick up a later one.
+        let source = format!("source-{content}");
+        let written = self.send(Request::object("PUT", &source).body(content)).await;
+        written.map_err(unprepared)?;
+
+        let path = encode_path(&format!("/{}/{}{source}", self.bucket.name, self.bucket.prefix));
+        let request = Request::object("PUT", name).header("x-amz-copy-source", path);
+        let result = self
+            .send_expecting(request.condition(condition), "CopyObjectResult")
+            .await;
+
+        // If this fails, the cleanup removes the source.
+        drop(self.delete(&source).await);
+        result
+    }
+
+    async fn upload(
+        &mut self,
+        name: &str,
+        content: &str,
+        condition: Option<&Condition>,
+        uploads: &OpenUploads,
+    ) -> Result<Response, RequestError> {
+        uploads.has_started.store(true, Ordering::SeqCst);
+        let started = self.send(Request::object("POST", name).query("uploads", "")).await;
+        let id = xml::text(&started.map_err(unprepared)?.body, "UploadId");
+        let id = id.ok_or_else(|| unprepared(RequestError::Invalid("it has no upload ID")))?;
+        let upload = (name.to_owned(), id.clone());
+        uploads.known().insert(upload.clone());
+
+        let result = self.complete_upload(name, &id, content, condition).await;
+        // If the abort fails, the cleanup tries again.
+        if result.is_ok() || self.abort_upload(name, &id).await.is_ok() {
+            uploads.known().remove(&upload);
+        }
+        result
+    }
+
+    async fn complete_upload(
+        &mut self,
+        name: &str,
+        id: &str,
+        content: &str,
+        condition: Option<&Condition>,
+    ) -> Result<Response, RequestError> {
+        let request = Request::object("PUT", name)
+            .query("uploadId", id)
+            .query("partNumber", "1");
+        let part = self.send(request.body(content)).await.map_err(unprepared)?;
+        let tag = escape(part.header("etag").unwrap_or_default());
+
+        let parts = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{tag}</ETag></Part></CompleteMultipartUpload>"
+        );
+        let request = Request::object("POST", name).query("uploadId", id).condition(condition);
+        self.send_expecting(request.body(parts), "CompleteMultipartUploadResult")
+            .await
+    }
+
+    async fn abort_upload(&mut self, name: &str, id: &str) -> Result<(), RequestError> {
+        match self.send(Request::object("DELETE", name).query("uploadId", id)).await {
+            Err(error) if !matches!(error.status(), Some((404, _))) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Aborts the run's uploads that have not ended.
+    pub async fn abort_uploads(&mut self, uploads: &OpenUploads) -> Result<(), RequestError> {
+        if !uploads.has_started.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+
+        // Not every server can list uploads by prefix, so the known ones are aborted in any case.
+        let mut open = std::mem::take(&mut *uploads.known());
+        let request = Request::bucket("GET").query("uploads", "");
+        if let Ok(page) = self.send(request.query("prefix", &self.bucket.prefix)).await {
+            let entries = xml::elements(&page.body, "Upload").unwrap_or_default();
+            let own = |entry: &String| Some((self.own_name(entry).ok()?, xml::text(entry, "UploadId")?));
+            open.extend(entries.iter().filter_map(own));
+        }
+
+        for (name, id) in open {
+            self.abort_upload(&name, &id).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,277 @@
+//! The start of a connection to PostgreSQL: TLS, and the authentication methods of `postgres-protocol`.
+
+use bytes::BytesMut;
+use fallible_iterator::FallibleIterator as _;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
+use postgres_protocol::message::backend::{AuthenticationSaslBody, Message};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::login::PostgresLogin;
+use super::wire::{PostgresWire, server_error};
+use crate::net::{Stream, Tls};
+use crate::sql::settings::TlsMode;
+use crate::sql::wire::{Login as _, SqlError, broken, lacks_tls, malformed};
+use crate::{ClientError, Secret};
+
+/// The user's requirements for a connection.
+pub(in crate::sql) struct Security {
+    pub mode: TlsMode,
+    /// `None` if TLS is disabled.
+    pub tls: Option<Tls>,
+    #[cfg(test)]
+    pub verification: crate::net::Verification,
+    /// True if the TLS handshake starts without a request for it.
+    pub is_direct: bool,
+    pub binding: Binding,
+    pub methods: Vec<Method>,
+}
+
+/// The values of `channel_binding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sql) enum Binding {
+    Disable,
+    Prefer,
+    Require,
+}
+
+/// An authentication method, under its name in `require_auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sql) struct Method(&'static str);
+
+impl Method {
+    const NONE: Self = Self("none");
+    const PASSWORD: Self = Self("password");
+    const MD5: Self = Self("md5");
+    const SCRAM: Self = Self("scram-sha-256");
+    const ALL: [Self; 7] = [
+        Self::NONE,
+        Self::PASSWORD,
+        Self::MD5,
+        Self::SCRAM,
+        Self("gss"),
+        Self("sspi"),
+        Self("oauth"),
+    ];
+
+    /// Returns the methods in a list, or the other ones if each entry starts with `!`.
+    pub fn allowed_by(list: Option<&str>) -> Result<Vec<Self>, ClientError> {
+        let Some(list) = list else { return Ok(Self::ALL.into()) };
+        let negation = if list.starts_with('!') { "!" } else { "" };
+        let named = |entry: &str| {
+            Self::ALL
+                .into_iter()
+                .find(|one| entry.strip_prefix(negation) == Some(one.0))
+        };
+        let listed: Option<Vec<Self>> = list.split(',').map(named).collect();
+        let listed = listed.ok_or_else(|| {
+            ClientError::Setting(
+                "`require_auth` must list methods such as scram-sha-256, or negate all with !".to_owned(),
+            )
+        })?;
+        Ok(Vec::from_iter(
+            Self::ALL
+                .into_iter()
+                .filter(|one| listed.contains(one) == negation.is_empty()),
+        ))
+    }
+}
+
+/// Logs in at one address. Like libpq, the modes `allow` and `prefer` try the other kind of connection after a failure.
+pub(super) async fn connect(login: &PostgresLogin, index: usize) -> Result<PostgresWire, SqlError> {
+    let security = &login.security;
+    let tls = security
+        .tls
+        .as_ref()
+        .filter(|_| !login.candidates.addresses[index].is_socket());
+    let (first, second) = match security.mode {
+        TlsMode::Allow => (None, tls),
+        _ => (tls, None),
+    };
+
+    let mut handshake = Handshake::new(login, index);
+    let error = match handshake.run(first).await {
+        Ok(wire) => return Ok(wire),
+        Err(error) => error,
+    };
+    let has_alternative = match security.mode {
+        TlsMode::Allow => second.is_some() && matches!(error, SqlError::Server { .. }),
+        TlsMode::Prefer => handshake.has_started_tls,
+        _ => false,
+    };
+    // A wrong password is not sent twice, and never without TLS after it was sent with it.
+    if !has_alternative || error.is_one_of(&["28P01"]) {
+        return Err(error);
+    }
+
+    Handshake::new(login, index)
+        .run(second)
+        .await
+        .map_err(|again| match again.to_string() == error.to_string() {
+            true => error,
+            false => broken(format!(
+                "{error}; {} TLS: {again}",
+                if second.is_some() { "with" } else { "without" }
+            )),
+        })
+}
+
+/// One attempt to log in.
+struct Handshake<'a> {
+    login: &'a PostgresLogin,
+    /// The index of the address.
+    index: usize,
+    has_started_tls: bool,
+    /// The value for channel binding, if the connection and the settings allow it.
+    certificate_hash: Option<Vec<u8>>,
+}
+
+impl<'a> Handshake<'a> {
+    fn new(login: &'a PostgresLogin, index: usize) -> Self {
+        Self {
+            login,
+            index,
+            has_started_tls: false,
+            certificate_hash: None,
+        }
+    }
+
+    async fn run(&mut self, tls: Option<&Tls>) -> Result<PostgresWire, SqlError> {
+        let login = self.login;
+        let address = &login.candidates.addresses[self.index];
+        let mut stream = address.dial(&login.endpoint).await?;
+        if let Some(tls) = tls {
+            self.has_started_tls = login.security.is_direct || request_tls(&mut stream).await?;
+            if self.has_started_tls {
+                let encrypted = tls.connect(address.host(), stream).await?;
+                self.certificate_hash = encrypted
+                    .certificate_hash
+                    .filter(|_| login.security.binding != Binding::Disable);
+                stream = encrypted.stream;
+            } else if login.security.mode >= TlsMode::Require {
+                return Err(lacks_tls());
+            }
+        }
+
+        let mut wire = PostgresWire::new(stream);
+        let parameters = Vec::from_iter(login.parameters.iter().map(|(name, value)| (*name, value.as_str())));
+        wire.send(|buffer| frontend::startup_message(parameters, buffer))
+            .await?;
+        self.authenticate(&mut wire).await?;
+        wire.response().await?;
+        Ok(wire)
+    }
+
+    async fn authenticate(&mut self, wire: &mut PostgresWire) -> Result<(), SqlError> {
+        match next_request(wire).await? {
+            Message::AuthenticationOk => return self.permit(Method::NONE, false),
+            Message::AuthenticationCleartextPassword => {
+                self.permit(Method::PASSWORD, false)?;
+                let password = self.password()?;
+                wire.send(|buffer| frontend::password_message(password, buffer)).await?;
+            }
+            Message::AuthenticationMd5Password(request) => {
+                self.permit(Method::MD5, false)?;
+                let hash = md5_hash(self.login.user.as_bytes(), self.password()?, request.salt());
+                wire.send(|buffer| frontend::password_message(hash.as_bytes(), buffer))
+                    .await?;
+            }
+            Message::AuthenticationSasl(request) => self.scram(wire, &request).await?,
+            Message::AuthenticationGss | Message::AuthenticationSspi => return Err(unsupported_method()),
+            _ => return Err(malformed()),
+        }
+
+        match next_request(wire).await? {
+            Message::AuthenticationOk => Ok(()),
+            _ => Err(malformed()),
+        }
+    }
+
+    async fn scram(&mut self, wire: &mut PostgresWire, request: &AuthenticationSaslBody) -> Result<(), SqlError> {
+        let offered: Vec<&str> = request.mechanisms().collect()?;
+        let (mechanism, binding) = match self.certificate_hash.take() {
+            Some(hash) if offered.contains(&SCRAM_SHA_256_PLUS) => {
+                (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash))
+            }
+            _ if !offered.contains(&SCRAM_SHA_256) => return Err(unsupported_method()),
+            // This lets the server detect that someone has removed its offer.
+            Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
+            None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+        };
+        self.permit(Method::SCRAM, mechanism == SCRAM_SHA_256_PLUS)?;
+
+        let mut scram = ScramSha256::new(self.password()?, binding);
+        wire.send(|buffer| frontend::sasl_initial_response(mechanism, scram.message(), buffer))
+            .await?;
+        let Message::AuthenticationSaslContinue(challenge) = next_request(wire).await? else {
+            return Err(malformed());
+        };
+
+        scram.update(challenge.data())?;
+        wire.send(|buffer| frontend::sasl_response(scram.message(), buffer))
+            .await?;
+        let Message::AuthenticationSaslFinal(proof) = next_request(wire).await? else {
+            return Err(malformed());
+        };
+        Ok(scram.finish(proof.data())?)
+    }
+
+    /// Checks a method against the user's requirements. It must precede every use of the password.
+    fn permit(&self, method: Method, is_bound: bool) -> Result<(), SqlError> {
+        let security = &self.login.security;
+        if security.binding == Binding::Require && !is_bound {
+            return Err(broken(
+                "channel_binding=require needs a SCRAM login over TLS, which this connection does not have",
+            ));
+        }
+        match security.methods.contains(&method) {
+            true => Ok(()),
+            false => Err(broken(format!(
+                "require_auth does not allow the server's method, {}",
+                method.0
+            ))),
+        }
+    }
+
+    fn password(&self) -> Result<&'a [u8], SqlError> {
+        let password = self.login.passwords[self.index].as_ref().map(Secret::expose);
+        password.map(str::as_bytes).ok_or_else(|| {
+            let notices = self.login.notices().iter().map(|notice| format!(" ({notice})"));
+            let notices: String = notices.collect();
+            broken(format!(
+                "the server requires a password; set PGPASSWORD, or add it to ~/.pgpass{notices}"
+            ))
+        })
+    }
+}
+
+fn unsupported_method() -> SqlError {
+    broken("the server requires GSSAPI, SSPI or OAuth; use an account with a password or a certificate")
+}
+
+/// Returns true if the server agrees to start TLS.
+async fn request_tls(stream: &mut Stream) -> Result<bool, SqlError> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    stream.write_all(&request).await?;
+    match stream.read_u8().await? {
+        b'S' => Ok(true),
+        b'N' => Ok(false),
+        // The text is not shown, since the sender is not authenticated yet.
+        b'E' => Err(broken(
+            "the server responded to the TLS request with an error; see its log",
+        )),
+        _ => Err(malformed()),
+    }
+}
+
+async fn next_request(wire: &mut PostgresWire) -> Result<Message, SqlError> {
+    loop {
+        match wire.receive().await?.0 {
+            Message::ErrorResponse(error) => return Err(server_error(&error)),
+            Message::NoticeResponse(_) => {}
+            message => return Ok(message),
+        }
+    }
+}

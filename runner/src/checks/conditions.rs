@@ -1,0 +1,226 @@
+//! Checks the results of conditional writes that linearizability leaves open.
+//!
+//! A rejected write has no effect, so a store that rejects every one is linearizable. Here a rejection is a violation if
+//! its condition was true during the whole request. A conditional delete is recorded as a plain one, because it may also
+//! succeed on an absent key. It is a violation if the key had another value during the whole request.
+//!
+//! The value of a write is possible from its invocation until a write that began after its completion has completed. An
+//! indeterminate write never completes, so its value stays possible.
+
+use std::collections::BTreeMap;
+
+use tribunal_history::{Ending, Operation, Seq, Value};
+use tribunal_maelstrom::ErrorCode;
+
+use crate::config::{Check, CheckResult, History};
+use crate::verdict::{Assessment, BuiltIn};
+
+/// The check that each decided condition agrees with the key's value.
+pub(super) struct ConditionCheck;
+
+/// The values that one key may have.
+#[derive(Default)]
+struct PossibleValues<'a> {
+    /// The writes that have begun, apart from those that are certainly overwritten.
+    writes: Vec<&'a Operation>,
+    /// True once a write has succeeded, so that the key no longer has its initial absence.
+    is_written: bool,
+    /// The conditional requests that are open, each with the writes whose values it may meet; `None` is the initial one.
+    open: BTreeMap<Seq, Vec<Option<&'a Operation>>>,
+}
+
+impl<'a> PossibleValues<'a> {
+    fn begin(&mut self, operation: &'a Operation) {
+        if operation.ending != Ending::Fail {
+            self.open.values_mut().for_each(|met| met.push(Some(operation)));
+        }
+        if operation.input.get("expect").is_some() && operation.ending != Ending::Info {
+            let met = self.writes.iter().copied().map(Some);
+            self.open.insert(
+                operation.invoked,
+                met.chain((!self.is_written).then_some(None)).collect(),
+            );
+        }
+        if operation.ending != Ending::Fail {
+            self.writes.push(operation);
+        }
+    }
+
+    /// Returns the writes that a conditional request may have met.
+    fn complete(&mut self, operation: &Operation) -> Option<Vec<Option<&'a Operation>>> {
+        if operation.ending == Ending::Ok {
+            self.is_written = true;
+            self.writes
+                .retain(|write| write.ending == Ending::Info || write.completed > Some(operation.invoked));
+        }
+        self.open.remove(&operation.invoked)
+    }
+}
+
+fn value_of(write: Option<&Operation>) -> &Value {
+    write.and_then(|write| write.input.get("value")).unwrap_or(&Value::Null)
+}
+
+fn is_rejected_by_condition(operation: &Operation) -> bool {
+    let codes = [ErrorCode::PRECONDITION_FAILED, ErrorCode::KEY_DOES_NOT_EXIST];
+    let text = operation.cause.as_ref().map_or("", |cause| &cause.text);
+    operation.ending == Ending::Fail && codes.iter().any(|code| text.starts_with(&format!("error {code}:")))
+}
+
+/// Describes what is wrong with the result of a conditional request that met one of these writes.
+fn contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<String> {
+    let key = operation.input.get("key")?;
+    let expected = operation.input.get("expect")?;
+    let mut values = met.iter().map(|write| value_of(*write));
+    let state = if expected.is_null() {
+        "was absent".to_owned()
+    } else {
+        format!("had the value {expected}")
+    };
+
+    if is_rejected_by_condition(operation) && values.clone().all(|value| value == expected) {
+        return Some(format!(
+            "A conditional write of {key} was rejected although its condition was true. The key {state}, and no \
+             concurrent or indeterminate write could have changed that. The response was: {}",
+            operation.cause.as_ref()?.text.split_once(": ")?.1
+        ));
+    }
+    let has_deleted = operation.ending == Ending::Ok && operation.function == "remove";
+    (has_deleted && values.all(|value| value != expected && !value.is_null())).then(|| {
+        format!(
+            "A conditional delete of {key} succeeded although its condition was false. It required the value \
+             {expected}, but the key had another one during the whole request."
+        )
+    })
+}
+
+impl Check for ConditionCheck {
+    fn name(&self) -> &str {
+        BuiltIn::Conditions.id()
+    }
+
+    fn about(&self) -> &str {
+        BuiltIn::Conditions.title()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let writes = history
+            .operations()
+            .iter()
+            .filter(|operation| operation.function != "read");
+        let moments = writes.flat_map(|write| {
+            [Some(write.invoked), write.completed]
+                .into_iter()
+                .flatten()
+                .map(move |seq| (seq, write))
+        });
+
+        let mut keys = BTreeMap::<_, PossibleValues<'_>>::new();
+        let mut checked = 0;
+        for (seq, operation) in BTreeMap::from_iter(moments) {
+            let key = keys.entry(operation.input.get("key")).or_default();
+            if seq == operation.invoked {
+                key.begin(operation);
+            } else if let Some(met) = key.complete(operation) {
+                checked += 1;
+                if let Some(sentence) = contradiction(operation, &met) {
+                    return CheckResult::violation(sentence, met.into_iter().flatten().chain([operation]));
+                }
+            }
+        }
+
+        let assessment = Assessment::unrefuted(
+            checked,
+            |count| {
+                format!(
+                    "no rejection of a true condition in {}",
+                    count.of("conditional request")
+                )
+            },
+            "no conditional request was sent",
+        );
+        BuiltIn::Conditions.property(assessment).into()
+    }
+}
+
+/// The witness that swaps were tested. A create is recorded as a `cas` too, so the count of that function is none.
+pub(super) struct SwapCheck;
+
+impl Check for SwapCheck {
+    fn name(&self) -> &str {
+        BuiltIn::Swaps.id()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let is_swap = |cas: &&Operation| cas.input.get("expect").is_some_and(|expected| !expected.is_null());
+        let assessment = Assessment::unrefuted(
+            history.successful("cas").filter(is_swap).count(),
+            |count| format!("{} succeeded", count.of("swap")),
+            "no write with If-Match succeeded, so swaps were not tested",
+        );
+        BuiltIn::Swaps.property(assessment.required()).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::Outcome;
+
+    use super::super::servers::tests::result_of;
+    use super::*;
+
+    const WRITE_1: [&str; 2] = [r#"0 n1 write {"key":"k","value":1}"#, "0 ok null"];
+    const WRITE_2: &str = r#"1 n1 write {"key":"k","value":2}"#;
+    const REMOVE: [&str; 2] = [r#"0 n1 remove {"key":"k"}"#, "0 ok null"];
+    const SWAP: &str = r#"2 n1 cas {"key":"k","expect":1,"value":3}"#;
+    const CREATE: &str = r#"2 n1 cas {"key":"k","expect":null,"value":3}"#;
+    const REMOVE_IF: &str = r#"2 n1 remove {"key":"k","expect":1}"#;
+
+    fn outcome_after_write(lines: &[&str]) -> Outcome {
+        result_of(&ConditionCheck, &[&WRITE_1, lines].concat()).outcome()
+    }
+
+    #[test]
+    fn result_that_no_write_explains_is_violation() {
+        for lines in [
+            &[SWAP, "2 fail 22"][..],
+            &[SWAP, "2 fail 20"],
+            &[REMOVE_IF, "2 fail 22"],
+            &[WRITE_2, "1 fail 11", SWAP, "2 fail 22"],
+            &[SWAP, "2 fail 22", WRITE_2, "1 ok null"],
+            &[REMOVE[0], REMOVE[1], CREATE, "2 fail 22"],
+            &[WRITE_2, "1 ok null", REMOVE_IF, "2 ok null"],
+        ] {
+            assert_eq!(outcome_after_write(lines), Outcome::Fail, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn concurrent_or_indeterminate_write_explains_result() {
+        for lines in [
+            &[SWAP, WRITE_2, "2 fail 22", "1 ok null"][..],
+            &[WRITE_2, SWAP, "1 ok null", "2 fail 22"],
+            &[WRITE_2, "1 ok null", SWAP, "2 fail 22"],
+            &[WRITE_2, "1 info", REMOVE[0], REMOVE[1], CREATE, "2 fail 22"],
+            &[REMOVE[0], WRITE_2, "1 ok null", REMOVE[1], CREATE, "2 fail 22"],
+            &[SWAP, "2 fail 30"],
+            &[REMOVE_IF, "2 ok null"],
+            &[REMOVE[0], REMOVE[1], REMOVE_IF, "2 ok null"],
+            &[WRITE_2, REMOVE_IF, "1 ok null", "2 ok null"],
+        ] {
+            assert_eq!(outcome_after_write(lines), Outcome::Pass, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn conditions_and_swaps_need_witnesses() {
+        let swapped = [WRITE_1[0], WRITE_1[1], SWAP, r#"2 ok {"swapped":true}"#];
+        let created = [CREATE, r#"2 ok {"swapped":true}"#];
+        let cases = [&swapped[..], &[CREATE, "2 fail 22"], &WRITE_1];
+        BuiltIn::Conditions.assert_both_sides(cases.map(|lines| result_of(&ConditionCheck, lines).property));
+
+        let cases = [&swapped[..], &created].map(|lines| result_of(&SwapCheck, lines).property);
+        assert_eq!(cases[1].verdict, Outcome::Fail);
+        BuiltIn::Swaps.assert_both_sides(cases);
+    }
+}

@@ -1,0 +1,237 @@
+//! The checks that a run adds once its built-in client has found out what the servers promise.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tribunal_checker::{Consistency, Options};
+use tribunal_clients::{ReplicaReads, Setup};
+use tribunal_history::{Ending, Event, NodeId, Operation, Phase, Value};
+
+use super::conditions::{ConditionCheck, SwapCheck};
+use crate::config::spec::RunSpec;
+use crate::config::{Check, CheckResult, History};
+use crate::support::counted;
+use crate::verdict::{Assessment, BuiltIn};
+
+/// Returns the checks for the servers of a run. `spec` has the model that the user requested, if any.
+pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
+    let mut checks: Vec<Arc<dyn Check>> = Vec::new();
+    let requested = spec.checks.options.consistency;
+    let Some(specification) = spec.checks.specification() else {
+        return checks;
+    };
+
+    if setup.has_exact_conditions && specification == "register" {
+        if requested.is_none_or(|model| model == Consistency::Linearizable) {
+            checks.push(Arc::new(ConditionCheck));
+        }
+        if !setup.unsupported.contains(&"cas") {
+            checks.push(Arc::new(SwapCheck));
+        }
+    }
+
+    let Some(ReplicaReads {
+        is_replica,
+        primary_consistency,
+    }) = &setup.replica_reads
+    else {
+        return checks;
+    };
+    // If some nodes serve no clients, the endpoints do not identify the nodes. Any node may then be a replica.
+    let is_known = is_replica.len() == usize::from(spec.cluster.nodes);
+    let nodes = (1..=spec.cluster.nodes).map(NodeId);
+    let replicas = BTreeSet::from_iter(nodes.filter(|node| !is_known || is_replica[usize::from(node.0) - 1]));
+
+    let is_stronger = requested.is_none() && setup.consistency != Some(primary_consistency);
+    if let Some(model) = Consistency::named(primary_consistency).filter(|_| is_stronger) {
+        checks.push(Arc::new(PrimaryCheck {
+            specification: specification.to_owned(),
+            model,
+            replicas: replicas.clone(),
+        }));
+    }
+    checks.extend(is_known.then(|| Arc::new(LagCheck { replicas }) as _));
+    checks
+}
+
+/// Returns the steps of a transaction, each as its function, its key and its value.
+fn steps(value: &Value) -> impl Iterator<Item = &[Value]> {
+    let steps = value.as_elements().unwrap_or_default().iter();
+    steps.filter_map(Value::as_elements).filter(|step| step.len() == 3)
+}
+
+/// Holds the transactions on the primary to its own model, which is stronger than that of its replicas. Leaving out
+/// read-only transactions cannot create an anomaly.
+struct PrimaryCheck {
+    specification: String,
+    model: Consistency,
+    /// The nodes whose clients run their read-only transactions on a replica, and all others on the primary.
+    replicas: BTreeSet<NodeId>,
+}
+
+impl Check for PrimaryCheck {
+    fn name(&self) -> &str {
+        self.model.name()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let mut on_replica = BTreeSet::new();
+        let events = history.events().iter().filter(|event| match event {
+            Event::Invoke(invocation) => {
+                let is_read_only = steps(&invocation.input).all(|step| step[0].as_text() == Some("r"));
+                !(is_read_only && self.replicas.contains(&invocation.node) && on_replica.insert(invocation.process))
+            }
+            Event::Ok(end) | Event::Fail(end) | Event::Info(end) => !on_replica.remove(&end.process),
+            _ => true,
+        });
+        let events = Vec::from_iter(events.cloned());
+
+        let options = Options {
+            consistency: Some(self.model),
+            ..history.options().clone()
+        };
+        let result = CheckResult::of_checker(
+            self.model,
+            tribunal_checker::judge(&self.specification, &events, &options),
+        );
+        result.named(self.model.name(), &format!("{}, on the primary", self.model.title()))
+    }
+}
+
+/// Reports the replicas whose final reads differ from the primary's. No model limits their lag, so it is no violation.
+struct LagCheck {
+    replicas: BTreeSet<NodeId>,
+}
+
+impl Check for LagCheck {
+    fn name(&self) -> &str {
+        BuiltIn::ReplicasCaughtUp.id()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let is_final = |event: &&Event| matches!(event, Event::Phase(event) if event.phase == Phase::FinalReads);
+        let begins = history.events().iter().find(is_final).map(Event::seq);
+        let is_final_read =
+            |read: &&Operation| read.ending == Ending::Ok && begins.is_some_and(|seq| read.invoked > seq);
+
+        let mut on_primary = BTreeMap::new();
+        let mut on_replicas = BTreeMap::new();
+        for read in history.operations().iter().filter(is_final_read) {
+            for step in steps(&read.output) {
+                match self.replicas.contains(&read.node) {
+                    true => on_replicas.insert((read.node, &step[1]), &step[2]),
+                    false => on_primary.insert(&step[1], &step[2]),
+                };
+            }
+        }
+
+        // For each replica, the numbers of keys that differ and that were compared.
+        let mut counts = BTreeMap::<NodeId, (usize, usize)>::new();
+        for ((node, key), value) in on_replicas {
+            if let Some(expected) = on_primary.get(key) {
+                let (differing, compared) = counts.entry(node).or_default();
+                *differing += usize::from(value != *expected);
+                *compared += 1;
+            }
+        }
+
+        let lagging = counts.iter().filter(|(_, (differing, _))| *differing > 0);
+        let mut lagging = lagging.map(|(node, (differing, compared))| {
+            let keys = counted(*compared, "key");
+            format!("{node} still lagged at the end: it differed from the primary on {differing} of {keys}")
+        });
+        let assessment = match lagging.join("; ") {
+            lag if !lag.is_empty() => Assessment::untested(lag),
+            _ => Assessment::unrefuted(
+                counts.values().map(|(_, compared)| compared).sum::<usize>(),
+                |reads| format!("{} matched the primary", reads.of("final read")),
+                "no key was read on both a replica and the primary at the end",
+            ),
+        };
+        BuiltIn::ReplicasCaughtUp.property(assessment).into()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use tribunal_history::Outcome;
+
+    use super::*;
+
+    /// Parses lines of `PROCESS NODE FUNCTION INPUT`, `PROCESS ok OUTPUT`, `PROCESS fail CODE`, `PROCESS info` and `final`.
+    pub fn events(lines: &[&str]) -> Vec<Event> {
+        let event = |(seq, line): (usize, &&str)| {
+            let fields = match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+                ["final"] => r#""type":"phase","phase":"final-reads""#.to_owned(),
+                [process, "ok", output] => format!(r#""type":"ok","process":{process},"output":{output}"#),
+                [process, "info"] => format!(r#""type":"info","process":{process}"#),
+                [process, "fail", code] => {
+                    format!(
+                        r#""type":"fail","process":{process},"cause":{{"code":"conflict","text":"error {code}: no"}}"#
+                    )
+                }
+                [process, node, function, input] => {
+                    format!(
+                        r#""type":"invoke","process":{process},"node":"{node}","function":"{function}","input":{input}"#
+                    )
+                }
+                _ => panic!("{line}"),
+            };
+            serde_json::from_str(&format!(r#"{{"seq":{seq},"time_ns":{seq},{fields}}}"#)).expect("an event")
+        };
+        lines.iter().enumerate().map(event).collect()
+    }
+
+    pub fn result_of(check: &dyn Check, lines: &[&str]) -> CheckResult {
+        crate::config::check::run(check, &History::new(&events(lines), &Options::default()))
+    }
+
+    #[test]
+    fn only_reads_on_replicas_are_exempt_from_serializability() {
+        let check = PrimaryCheck {
+            specification: "list-append".to_owned(),
+            model: Consistency::Serializable,
+            replicas: [NodeId(2)].into(),
+        };
+        let write_skew = [
+            r#"0 n1 txn [["r","x",null],["append","y",1]]"#,
+            r#"1 n2 txn [["r","y",null],["append","x",2]]"#,
+            r#"0 ok [["r","x",[]],["append","y",1]]"#,
+            r#"1 ok [["r","y",[]],["append","x",2]]"#,
+        ];
+        assert_eq!(result_of(&check, &write_skew).outcome(), Outcome::Fail);
+
+        // The reader sees the second writer without the first, which must precede it.
+        for (reader, expected) in [("n1", Outcome::Fail), ("n2", Outcome::Pass)] {
+            let read_only_anomaly = [
+                write_skew[0],
+                r#"1 n1 txn [["append","x",2]]"#,
+                r#"1 ok [["append","x",2]]"#,
+                &format!(r#"2 {reader} txn [["r","x",null],["r","y",null]]"#),
+                r#"2 ok [["r","x",[2]],["r","y",[]]]"#,
+                write_skew[2],
+            ];
+            assert_eq!(result_of(&check, &read_only_anomaly).outcome(), expected);
+        }
+    }
+
+    #[test]
+    fn lagging_replica_is_reported() {
+        let check = LagCheck {
+            replicas: [NodeId(2)].into(),
+        };
+        let cases = ["[1,2]", "[1]"].map(|list| {
+            let lines = [
+                "final",
+                r#"0 n1 txn [["r","x",null]]"#,
+                r#"0 ok [["r","x",[1,2]]]"#,
+                r#"1 n2 txn [["r","x",null]]"#,
+                &format!(r#"1 ok [["r","x",{list}]]"#),
+            ];
+            result_of(&check, &lines).property
+        });
+        assert!(cases[1].detail.contains("n2 still lagged"), "{cases:?}");
+        BuiltIn::ReplicasCaughtUp.assert_both_sides(cases);
+    }
+}

@@ -1,0 +1,62 @@
+//! What a run finds out and creates before its workload starts, and its ranges.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::server::{Product, Server};
+use super::{SHORT, tribunal};
+
+#[test]
+fn postgresql_phantom_is_violation_only_where_forbidden() {
+    let Some(server) = Server::start(Product::Postgres) else {
+        return;
+    };
+    server.sql(
+        "CREATE SCHEMA \"My app\" AUTHORIZATION app; CREATE TABLE \"My app\".tribunal_0123456789ab_0 (id INT);
+         GRANT SELECT ON \"My app\".tribunal_0123456789ab_0 TO app; REVOKE CREATE ON SCHEMA public FROM app",
+    );
+    let before = server.contents();
+    let directory = TempDir::new().unwrap();
+    let directory = directory.path();
+    let url = format!("{}?schema=My%20app&connection_limit=1", server.app_url());
+
+    // With many keys, few transactions conflict outside the ranges. The run continues until it has an anomaly.
+    let weak = "--isolation repeatable-read --keys 100000 --rate 300 --time-limit 5m --op-timeout 20s --fail-fast";
+    let text = tribunal(
+        directory,
+        &format!("run --url {url} {weak} --consistency serializable"),
+        1,
+    );
+    for expected in [
+        "tables: \"My app\".tribunal_",
+        "found tables of other runs: tribunal_0123456789ab*",
+        "or a pool: connection_limit",
+        "write skew on a range (G2)",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+    let sql = fs::read_to_string(directory.join("runs/run/latest/findings/1/statements.sql")).unwrap();
+    assert!(sql.contains("WHERE sk BETWEEN"), "{sql}");
+
+    tribunal(directory, "check runs/run/latest --consistency snapshot-isolation", 0);
+    assert_eq!(server.contents(), before);
+}
+
+#[test]
+fn mariadb_that_rejects_plain_write_exits_64() {
+    let Some(server) = Server::start(Product::Mariadb) else {
+        return;
+    };
+    server.sql("SET GLOBAL binlog_format = STATEMENT");
+    let before = server.contents();
+    let directory = TempDir::new().unwrap();
+
+    let words = format!("run --url {} --isolation read-committed {SHORT}", server.app_url());
+    let text = tribunal(directory.path(), &words, 64);
+    assert!(
+        text.contains("cannot write a row at READ COMMITTED") && text.contains("1665"),
+        "{text}"
+    );
+    assert_eq!(server.contents(), before);
+}
