@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::support::{History, differs, swapped};
-use tribunal_checker::generate::Draw;
+use tribunal_checker::generate::{self, Draw, Shape, Wrong};
 use tribunal_checker::{Consistency, HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Outcome, Value};
 
@@ -360,4 +360,32 @@ fn a_failed_compare_counts_as_the_read_that_it_is() {
     let mut history = History::default();
     history.write(0, "x", 1).cas(0, "x", 9, 5, differs(Value::Null));
     assert_eq!(broken(&history), [ReadYourWrites]);
+}
+
+/// With many keys, the read that contradicts a wrong order of two writes comes long after them.
+#[test]
+fn sequential_search_hardly_backtracks_on_a_linearizable_history() {
+    for seed in 0..20 {
+        let shape = Shape {
+            operations: 2_000,
+            clients: 30,
+            info: 5,
+            wrong: Wrong::Nothing,
+            seed,
+        };
+        let mut events = Vec::new();
+        let keep = |event: &mut tribunal_history::Event| {
+            events.push(event.clone());
+            Ok::<(), ()>(())
+        };
+        generate::stream(&shape, 40, keep).expect("every event is kept");
+
+        let options = Options {
+            consistency: Some(Sequential),
+            steps: 20_000,
+            ..Options::default()
+        };
+        let verdict = check("register", &events, &options).expect("well formed");
+        assert_eq!(verdict.outcome, Outcome::Pass, "seed {seed}: {}", verdict.detail);
+    }
 }

@@ -206,7 +206,7 @@ impl WeakModelCheck<'_> {
             return;
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
-        let answer = sequential::search(values, &mut budget);
+        let answer = sequential::search(values, self.operations, &mut budget);
         verdict.steps = verdict.steps.saturating_add(budget.steps_used());
         match answer {
             Answer::Order(order) => match sequential::replay(values, &order) {

@@ -5,10 +5,13 @@
 //! budget. It goes depth first over the positions of all clients. Two rules make it fast on most histories: a read that
 //! fits is linearized at once, since it changes nothing, and a value is not overwritten while there are reads of it to
 //! come, since no value occurs twice.
+//!
+//! A wrong order of two writes may show only at a much later read, after the search has branched on every other key. It
+//! therefore tries first the order that real time suggests, which most stores follow most of the time.
 
 use std::collections::{BTreeMap, HashSet};
 
-use tribunal_history::ProcessId;
+use tribunal_history::{Operation, ProcessId};
 
 use super::values::{Action, Values};
 use crate::budget::{Budget, Limit};
@@ -42,6 +45,8 @@ struct Frame {
 
 struct Search<'a> {
     values: &'a Values,
+    /// The rank of each operation among the choices. The lowest is tried first.
+    ranks: Vec<u64>,
     chains: Vec<OperationChain>,
     positions: Vec<usize>,
     held: Vec<u32>,
@@ -56,8 +61,8 @@ struct Search<'a> {
 const STEPS_AT_ONCE: u64 = 1 << 12;
 
 /// Searches for an order.
-pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
-    let mut search = Search::new(values);
+pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Budget) -> Answer {
+    let mut search = Search::new(values, real_time_ranks(values, operations));
     let mut furthest = (0, Vec::new());
     let first = search.read_all();
     let mut frames = vec![Frame {
@@ -100,8 +105,49 @@ pub(super) fn search(values: &Values, budget: &mut Budget) -> Answer {
     }
 }
 
+/// Ranks the operations in the order of a linearization, if the history has one.
+///
+/// A write, the compare-and-sets that build on it, and the reads of their values form a block, which no other write to
+/// that key can interrupt. A block begins before its earliest completion. If all of its operations overlap, it can begin as
+/// early as its latest invocation, which keeps it out of the way of the others (Gibbons and Korach's zones).
+fn real_time_ranks(values: &Values, operations: &[Operation]) -> Vec<u64> {
+    let mut successors: BTreeMap<(u32, u32), u32> = BTreeMap::new();
+    for done in &values.done {
+        if let Action::Update(from, to) = done.action {
+            successors.insert((done.key, from), to);
+        }
+    }
+
+    // The earliest completion and the latest invocation of the operations that make or observe each value.
+    let mut zones: BTreeMap<(u32, u32), (u64, u64)> = BTreeMap::new();
+    for done in &values.done {
+        let operation = &operations[done.id];
+        let completed = operation.completed.filter(|_| done.is_certain);
+        for value in done.action.made().into_iter().chain(done.action.observed()) {
+            let (completion, invocation) = zones.entry((done.key, value)).or_insert((u64::MAX, 0));
+            *completion = completed.map_or(*completion, |seq| seq.0.min(*completion));
+            *invocation = operation.invoked.0.max(*invocation);
+        }
+    }
+
+    let rank_of_block = |key: u32, first: u32| {
+        // No value is made twice, so the chain that begins at a write has no cycle.
+        let chain = std::iter::successors(Some(first), |value| successors.get(&(key, *value)).copied());
+        let (completion, invocation) = chain
+            .map(|value| zones[&(key, value)])
+            .fold((u64::MAX, 0), |all, one| (all.0.min(one.0), all.1.max(one.1)));
+        completion.min(invocation)
+    };
+    let ranks = values.done.iter().map(|done| match done.action {
+        Action::Write(value) => rank_of_block(done.key, value),
+        // Once these fit, nothing else can happen to their key.
+        Action::Read(_) | Action::Update(..) => 0,
+    });
+    ranks.collect()
+}
+
 impl<'a> Search<'a> {
-    fn new(values: &'a Values) -> Self {
+    fn new(values: &'a Values, ranks: Vec<u64>) -> Self {
         let mut chains: Vec<OperationChain> = Vec::new();
         let mut of_process: BTreeMap<ProcessId, usize> = BTreeMap::new();
         let mut readers: Vec<Vec<u32>> = values.values.iter().map(|all| vec![0; all.len()]).collect();
@@ -128,6 +174,7 @@ impl<'a> Search<'a> {
             positions: vec![0; chains.len()],
             held: vec![0; values.keys.len()],
             values,
+            ranks,
             chains,
             readers,
             order: Vec::new(),
@@ -210,13 +257,13 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the chains whose next operation fits, those that began first in front.
+    /// Returns the chains whose next operation fits, in the order in which they are tried.
     fn choices(&self) -> Vec<usize> {
         let mut choices: Vec<(usize, usize)> = (0..self.chains.len())
             .filter_map(|chain| Some((self.head(chain)?, chain)))
             .filter(|(index, _)| self.fits(*index))
             .collect();
-        choices.sort_unstable();
+        choices.sort_unstable_by_key(|(index, _)| (self.ranks[*index], *index));
         choices.into_iter().map(|(_, chain)| chain).collect()
     }
 
