@@ -171,6 +171,7 @@ pub(super) fn translator() -> Translator {
 fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
     let options = NodeOptions::from(server_settings(args)?)
         .listen_client_http_urls(args.listen_client_http_urls.clone())
+        .notify_systemd(true)
         .enable_grpc_gateway(args.enable_grpc_gateway)
         .host_whitelist(args.host_whitelist.clone());
     args.security.add_to(args.monitoring.apply(args.clients.apply(options)))

@@ -1,8 +1,9 @@
 //! Expiry of leases.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::group::{Group, Options};
+use crate::group::{Group, Options, in_virtual_time};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_proto::etcdserverpb as pb;
@@ -63,5 +64,26 @@ fn a_follower_that_lags_tells_the_time_and_the_keys_of_a_lease() {
         let answer = ask(LONG).await.expect("answers");
         assert!(answer.ttl > 0, "{answer:?}");
         assert_eq!((answer.granted_ttl, answer.keys), (6000, vec!["k".into()]));
+    });
+}
+
+#[test]
+fn leases_that_expire_together_share_syncs() {
+    const LEASES: usize = 300;
+    in_virtual_time(async {
+        let group = Group::with(1, Options::default()).await;
+        let leader = group.leader().await;
+        for id in 1..=LEASES as i64 {
+            let service = LeaseService::new(leader.clone());
+            let granted = service.grant(group.within(LONG), pb::LeaseGrantRequest { id, ttl: 2 });
+            granted.await.expect("grants");
+        }
+
+        let syncs_before = group.disk(0).syncs.load(Ordering::SeqCst);
+        while leader.with_state(|kv| kv.leases().next().is_some()) {
+            TokioRuntime::sleep(Duration::from_millis(100)).await;
+        }
+        let syncs = group.disk(0).syncs.load(Ordering::SeqCst) - syncs_before;
+        assert!(syncs < LEASES / 4, "{syncs} syncs");
     });
 }

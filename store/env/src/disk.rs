@@ -41,6 +41,12 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Makes the entries of a directory durable.
     fn sync_dir(&self, folder: &str) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Returns the free space for the files of a directory, or `None` if it is unknown, as it is by default.
+    fn available_bytes(&self, folder: &str) -> Option<u64> {
+        let _ = folder;
+        None
+    }
 }
 
 /// An open file. Closing it syncs nothing.

@@ -7,41 +7,50 @@
 //!
 //! Source: etcd, `server/auth/jwt.go`.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use crate::service::ApiError;
+use crate::service::{ApiError, Code};
 
-/// The key that signs and verifies tokens.
-pub(crate) trait JwtKey: Debug + Send + Sync + 'static {
-    /// The name of the algorithm in a token's header, such as `RS256`.
-    fn algorithm(&self) -> &str;
-
+/// The keys that sign and verify tokens.
+#[derive(Debug)]
+pub(crate) struct JwtKey {
+    algorithm: Algorithm,
+    /// `None` if the member only verifies tokens.
+    signing: Option<EncodingKey>,
+    verifying: DecodingKey,
+    validation: Validation,
     /// Lifetime of a new token.
-    fn ttl(&self) -> Duration;
-
-    /// Signs a message.
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, ApiError>;
-
-    /// Returns true if this key made the signature.
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
+    ttl: Duration,
 }
 
-#[derive(Deserialize)]
-struct Header {
-    alg: String,
+impl JwtKey {
+    pub fn new(algorithm: Algorithm, signing: Option<EncodingKey>, verifying: DecodingKey, ttl: Duration) -> Self {
+        // A stream's token is verified once, but its times are checked for each request: see `JwtClaims::is_valid_at`.
+        // As in etcd, the audience is ignored.
+        let mut validation = Validation::new(algorithm);
+        validation.required_spec_claims.clear();
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        Self {
+            algorithm,
+            signing,
+            verifying,
+            validation,
+            ttl,
+        }
+    }
 }
 
 /// The claims of a token with a valid signature. Numbers in JSON may have fractions.
 #[derive(Debug, Deserialize)]
-pub(super) struct JwtClaims {
+pub(crate) struct JwtClaims {
     pub username: String,
     revision: f64,
     exp: Option<f64>,
@@ -51,14 +60,9 @@ pub(super) struct JwtClaims {
 
 impl JwtClaims {
     /// Returns the claims of a token, or `None` unless the key has signed it with its own algorithm.
-    pub fn verify(key: &dyn JwtKey, token: &str) -> Option<Self> {
-        let (message, signature) = token.rsplit_once('.')?;
-        if !key.verify(message.as_bytes(), &BASE64.decode(signature).ok()?) {
-            return None;
-        }
-        let (header, claims) = message.split_once('.')?;
-        decode::<Header>(header).filter(|header| header.alg == key.algorithm())?;
-        decode(claims)
+    pub fn verify(key: &JwtKey, token: &str) -> Option<Self> {
+        let token = jsonwebtoken::decode(token, &key.verifying, &key.validation).ok()?;
+        Some(token.claims)
     }
 
     /// Returns true if the token is valid at this time since 1970.
@@ -74,30 +78,27 @@ impl JwtClaims {
 }
 
 /// Creates a token for a user who has logged in.
-pub(super) fn issue(
-    key: &dyn JwtKey,
+pub(crate) fn issue(
+    key: &JwtKey,
     username: &str,
     password_hash: &[u8],
     auth_revision: u64,
     now: Duration,
 ) -> Result<String, ApiError> {
-    let header = json!({ "alg": key.algorithm(), "typ": "JWT" });
+    let verify_only = || ApiError::new(Code::Unknown, "auth: token signing attempted with verify-only key");
+    let signing = key.signing.as_ref().ok_or_else(verify_only)?;
+
     let claims = json!({
         "username": username,
         "revision": auth_revision,
-        "exp": now.saturating_add(key.ttl()).as_secs(),
+        "exp": now.saturating_add(key.ttl).as_secs(),
         "credential": credential(password_hash),
     });
-    let message = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
-    let signature = BASE64.encode(key.sign(message.as_bytes())?);
-    Ok(format!("{message}.{signature}"))
+    let token = jsonwebtoken::encode(&Header::new(key.algorithm), &claims, signing);
+    token.map_err(|error| ApiError::new(Code::Internal, format!("the token cannot be signed: {error}")))
 }
 
 /// Identifies one setting of a password. The hash includes a random salt, so this does not help to guess the password.
 fn credential(password_hash: &[u8]) -> String {
     BASE64.encode(&Sha256::digest(password_hash)[..16])
-}
-
-fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
-    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
 }

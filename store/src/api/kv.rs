@@ -19,7 +19,7 @@ use tribunal_proto::etcdserverpb::{
 
 use super::adapter::{Adapter, Reply};
 use super::gate::RequestGate;
-use super::{status, unary};
+use super::{framing, status, unary};
 use crate::kv::ResponseSize;
 use crate::service::{Consensus, KvService, range_stream};
 
@@ -89,7 +89,7 @@ impl<C: Consensus> Service<http::Request<Body>> for KvRouter<C> {
             Some("Txn") => self.answer(request, |kv, request| kv.txn(request), ResponseSize::is_large),
             _ => KvServer::from_arc(Arc::clone(&self.adapter))
                 .max_decoding_message_size(self.bytes_max)
-                .call(request),
+                .call(framing::plain_request(request, self.bytes_max)),
         }
     }
 }

@@ -16,15 +16,17 @@ use futures_util::TryFutureExt as _;
 use futures_util::future::{BoxFuture, Either, ready};
 use tower::Service;
 
-use super::{cors, http, kv};
+use super::{cors, framing, http, kv};
 
 type GrpcFuture = BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>;
 
 /// The gRPC services of a listener.
 pub(super) struct GrpcServices {
     pub all: Router,
-    /// The service `KV`. Most requests are for it, so they bypass the router.
+    /// The service `KV`. Most requests are for it, so they bypass the router unless they are compressed.
     pub kv: Box<dyn Fn(Request<tonic::body::Body>) -> GrpcFuture + Send + Sync>,
+    /// Maximum size of a message from a client.
+    pub bytes_max: usize,
 }
 
 /// Serves gRPC, HTTP pages, or both. A request of a kind that is not served gets a 404 page.
@@ -108,14 +110,15 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let respond = |response| -> Self::Future { Either::Right(Box::pin(ready(Ok(response)))) };
         if is_grpc(&request) {
-            return match &self.grpc {
-                Some(grpc) if kv::method_name(request.uri()).is_some() => {
-                    let response = (grpc.kv)(request.map(tonic::body::Body::new));
-                    Either::Right(Box::pin(response.map_ok(|response| response.map(Body::new))))
-                }
-                Some(grpc) => Either::Left(grpc.all.clone().call(request)),
-                None => respond(http::no_page()),
+            let Some(grpc) = &self.grpc else {
+                return respond(http::no_page());
             };
+            let request = request.map(tonic::body::Body::new);
+            if kv::method_name(request.uri()).is_some() && !request.headers().contains_key(framing::ENCODING) {
+                let response = (grpc.kv)(request);
+                return Either::Right(Box::pin(response.map_ok(|response| response.map(Body::new))));
+            }
+            return Either::Left(grpc.all.clone().call(framing::plain_request(request, grpc.bytes_max)));
         }
         if let Some(rejection) = self.check_host(&request) {
             return respond(rejection);

@@ -12,10 +12,11 @@ mod claim;
 mod cluster;
 mod cors;
 mod denials;
+mod framing;
 mod gate;
 mod health;
 mod http;
-mod jwt;
+pub(crate) mod jwt;
 mod kv;
 mod large;
 mod lease;
@@ -97,7 +98,7 @@ pub(crate) struct ApiSettings {
     pub watches: WatchSettings,
     pub users: UserSettings,
     /// The key of JSON Web Tokens; tokens are simple ones without it.
-    pub jwt: Option<Arc<dyn JwtKey>>,
+    pub jwt: Option<Arc<JwtKey>>,
     /// True if the API is also served as JSON.
     pub has_gateway: bool,
 }
@@ -144,6 +145,7 @@ pub(crate) fn client_service<C: Consensus>(
         grpc: Some(Arc::new(GrpcServices {
             kv: Box::new(move |request| kv.clone().call(request)),
             all: grpc,
+            bytes_max,
         })),
         pages: Some(http::finish(pages)),
         hosts: None,

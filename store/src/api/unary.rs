@@ -18,11 +18,9 @@ use tonic::body::Body;
 use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 
+use super::framing::{PREFIX_BYTES, message_end};
 use super::status;
 use crate::service::ApiError;
-
-/// Length of what precedes a message: a flag for compression, and the message's length.
-const PREFIX_BYTES: usize = 5;
 
 /// Reads and decodes a request of at most `bytes_max` bytes. The errors are those of the other services.
 pub(super) async fn read<T: Message + Default>(
@@ -45,6 +43,9 @@ pub(super) async fn read<T: Message + Default>(
             joined.extend_from_slice(&data);
             received = joined.freeze();
         }
+        if received.first().is_some_and(|is_compressed| *is_compressed != 0) {
+            return Err(Status::unimplemented("the only supported compression is gzip"));
+        }
         end = message_end(&received, bytes_max)?;
     }
     received.truncate(end.ok_or_else(|| Status::internal("the request's message is missing or incomplete"))?);
@@ -55,23 +56,6 @@ pub(super) async fn read<T: Message + Default>(
         why => Status::internal(why),
     })?;
     Ok(tonic::Request::from_http(Request::from_parts(head, message)))
-}
-
-/// Checks the beginning of a request's body, and returns where its message ends if it is complete.
-fn message_end(received: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
-    let Some((&[is_compressed, length @ ..], message)) = received.split_first_chunk::<PREFIX_BYTES>() else {
-        return Ok(None);
-    };
-    let length = u32::from_be_bytes(length) as usize;
-    if is_compressed != 0 {
-        return Err(Status::unimplemented("compressed requests are not supported"));
-    }
-    if length > bytes_max {
-        return Err(Status::out_of_range(format!(
-            "Error, decoded message length too large: found {length} bytes, the limit is: {bytes_max} bytes"
-        )));
-    }
-    Ok((message.len() >= length).then_some(PREFIX_BYTES + length))
 }
 
 /// Encodes a successful response, and frees the message.
@@ -134,7 +118,10 @@ mod tests {
 
     #[test]
     fn the_prefix_is_checked_before_the_message_arrives() {
-        assert_eq!(decoded(&encoded(put(99))[..PREFIX_BYTES], 9), Err(Code::OutOfRange));
+        assert_eq!(
+            decoded(&encoded(put(99))[..PREFIX_BYTES], 9),
+            Err(Code::ResourceExhausted)
+        );
         assert_eq!(decoded(&[1, 0, 0, 0, 9], 9), Err(Code::Unimplemented));
         assert_eq!(decoded(&[], 9), Err(Code::Internal));
     }

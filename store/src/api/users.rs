@@ -85,7 +85,7 @@ pub(super) enum Claims {
 /// Identifies the users who send requests.
 pub(super) struct Users {
     pub settings: UserSettings,
-    pub jwt: Option<Arc<dyn JwtKey>>,
+    pub jwt: Option<Arc<JwtKey>>,
     used: Mutex<TokenUsage>,
 }
 
@@ -99,7 +99,7 @@ struct TokenUsage {
 }
 
 impl Users {
-    pub fn new(settings: UserSettings, jwt: Option<Arc<dyn JwtKey>>) -> Self {
+    pub fn new(settings: UserSettings, jwt: Option<Arc<JwtKey>>) -> Self {
         Self {
             settings,
             jwt,
@@ -112,7 +112,7 @@ impl Users {
         let token = tokens.next().and_then(|token| token.to_str().ok());
         let name = certificate.filter(|_| self.settings.by_certificate);
         match (token.map(|token| token.trim_start_matches("Bearer ")), &self.jwt) {
-            (Some(token), Some(key)) => JwtClaims::verify(&**key, token).map_or(Claims::InvalidJwt, Claims::Jwt),
+            (Some(token), Some(key)) => JwtClaims::verify(key, token).map_or(Claims::InvalidJwt, Claims::Jwt),
             (Some(token), None) => Claims::SimpleToken(token.to_owned()),
             (None, _) => name
                 .and_then(|name| name.0.clone())

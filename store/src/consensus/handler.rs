@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
-use openraft_rt::Mutex as _;
 use tribunal_env::{Clock as _, Env};
 use tribunal_history::{MemberId, Term};
 

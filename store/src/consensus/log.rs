@@ -1,4 +1,7 @@
 //! openraft's log storage: entries are kept in memory for readers and written through [`Wal`].
+//!
+//! The state machine has its own copy of what is applied. The commands of older applied entries are therefore evicted
+//! from memory, and read from the disk if a follower needs them.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -20,7 +23,7 @@ use super::types::{
 };
 use crate::defect::{Defect, Defects};
 use crate::points;
-use crate::wal::{self, Ballot, DurableCallback, LogImage, Position, Wal, WalError};
+use crate::wal::{self, Ballot, DurableCallback, EntryReader, LogImage, Position, Wal, WalError};
 
 /// Maximum bytes of entries in one replication message, unless a single entry is larger.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -38,6 +41,8 @@ pub struct LogStore<E: Env> {
     /// True if this member compares its committed log with that of others. False with any planted defect, which should
     /// be found from outside.
     compares_logs: bool,
+    /// Not shared: each of openraft's replication tasks has a clone, and its own place in the log.
+    reader: EntryReader,
 }
 
 struct CachedLog {
@@ -45,13 +50,36 @@ struct CachedLog {
     committed: Option<LogId>,
     purged: Option<Position>,
     last: Option<Position>,
-    entries: VecDeque<(Entry, Position)>,
+    entries: VecDeque<CachedEntry>,
+    /// The number of entries at the front that were considered for eviction.
+    evicted: usize,
+    /// The size of the entries after those.
+    cached_bytes: u64,
     /// The last entry of the newest snapshot, which may be after the log's end.
     snapshot: Option<Position>,
     /// The first entries of the latest terms, even if they are purged.
     term_starts: Vec<Position>,
     /// Entries that the newest snapshot lists.
     inherited: Vec<Position>,
+}
+
+#[derive(Clone)]
+struct CachedEntry {
+    position: Position,
+    /// `None` if it is only on the disk.
+    payload: Option<Payload>,
+    /// See [`entry_bytes`].
+    bytes: u64,
+}
+
+impl CachedEntry {
+    fn new(entry: Entry, position: Position) -> Self {
+        Self {
+            position,
+            bytes: entry_bytes(&entry),
+            payload: Some(entry.payload),
+        }
+    }
 }
 
 /// Number of terms whose first entries are kept: enough for each snapshot to list its own, although terms have begun
@@ -66,13 +94,9 @@ impl<E: Env> LogStore<E> {
     pub fn new(env: E, wal: Wal<E>, image: LogImage) -> Result<Self, WalError> {
         let mut entries = VecDeque::with_capacity(image.entries.len());
         for entry in image.entries {
-            let payload = decode_payload(&entry.payload).ok_or_else(|| WalError::Corrupt {
-                path: wal::FOLDER.to_owned(),
-                offset: 0,
-                what: format!("entry {} has an unknown payload", entry.position.index),
-            })?;
+            let payload = decode_payload(&entry.payload).ok_or_else(|| unknown_payload(entry.position))?;
             let log_id = log_id_of(entry.position);
-            entries.push_back((Entry { log_id, payload }, entry.position));
+            entries.push_back(CachedEntry::new(Entry { log_id, payload }, entry.position));
         }
         let mut memory = CachedLog {
             vote: image.vote.map(vote_of),
@@ -80,12 +104,14 @@ impl<E: Env> LogStore<E> {
             purged: image.purged,
             last: image.last,
             entries: VecDeque::new(),
+            evicted: 0,
+            cached_bytes: entries.iter().map(|entry| entry.bytes).sum(),
             snapshot: None,
             term_starts: Vec::new(),
             inherited: Vec::new(),
         };
         let mut before = memory.purged.map(|purged| purged.term);
-        for (_, position) in &entries {
+        for CachedEntry { position, .. } in &entries {
             memory.note_term_start(before, *position);
             before = Some(position.term);
         }
@@ -98,6 +124,7 @@ impl<E: Env> LogStore<E> {
             durable,
             may_truncate_committed: false,
             compares_logs: true,
+            reader: EntryReader::default(),
         })
     }
 
@@ -197,8 +224,10 @@ impl<E: Env> LogStore<E> {
 
     /// Records evidence of the recovered configurations, after the evidence of the start.
     pub(super) fn record_configurations(&self) {
-        for (entry, position) in &self.lock().entries {
-            record_configuration(&self.env, *position, &entry.payload);
+        for entry in &self.lock().entries {
+            if let Some(payload) = &entry.payload {
+                record_configuration(&self.env, entry.position, payload);
+            }
         }
     }
 
@@ -211,7 +240,7 @@ impl<E: Env> LogStore<E> {
         let memory = self.lock();
         let newest_first = memory.entries.iter().rev();
         newest_first
-            .map(|(entry, _)| &entry.payload)
+            .filter_map(|entry| entry.payload.as_ref())
             .find_map(|payload| match payload {
                 Payload::Membership(membership) => Some(membership.clone()),
                 Payload::Blank | Payload::Normal(_) => None,
@@ -241,14 +270,14 @@ impl<E: Env> LogStore<E> {
     /// bytes.
     pub(super) fn position_of(&self, proposal: &Proposal, from: u64) -> Option<Position> {
         let memory = self.lock();
-        let is_it = |entry: &Entry| match &entry.payload {
-            Payload::Normal(other) => std::ptr::eq(other.payload().as_ptr(), proposal.payload().as_ptr()),
-            Payload::Blank | Payload::Membership(_) => false,
+        let is_it = |entry: &CachedEntry| match &entry.payload {
+            Some(Payload::Normal(other)) => std::ptr::eq(other.payload().as_ptr(), proposal.payload().as_ptr()),
+            _ => false,
         };
         let newest_first = memory.entries.iter().rev();
         newest_first
-            .take_while(|(_, position)| position.index.0 >= from)
-            .find_map(|(entry, position)| is_it(entry).then_some(*position))
+            .take_while(|entry| entry.position.index.0 >= from)
+            .find_map(|entry| is_it(entry).then_some(entry.position))
     }
 
     /// Returns the payloads from index `from` up to `last`, or `None` if the log does not hold exactly these entries.
@@ -256,7 +285,7 @@ impl<E: Env> LogStore<E> {
         let memory = self.lock();
         let holds = memory.position(from).is_some() && memory.position(last.index.0) == Some(last);
         let entries = holds.then(|| memory.read(from..=last.index.0, usize::MAX))?;
-        Some(entries.into_iter().map(|entry| entry.payload).collect())
+        entries.into_iter().map(|entry| entry.payload).collect()
     }
 
     /// Returns the entry up to which the log must be purged, so that at most `kept_bytes` of the entries that the
@@ -264,13 +293,50 @@ impl<E: Env> LogStore<E> {
     pub(super) fn purge_point(&self, kept_bytes: u64) -> Option<u64> {
         let memory = self.lock();
         let last = memory.snapshot?.index;
-        let covered = memory.entries.partition_point(|(_, position)| position.index <= last);
+        let covered = memory.entries.partition_point(|entry| entry.position.index <= last);
         let mut bytes = 0;
         let mut newest_first = memory.entries.range(..covered).rev();
-        newest_first.find_map(|(entry, position)| {
-            bytes += entry_bytes(entry);
-            (bytes > kept_bytes).then_some(position.index.0)
+        newest_first.find_map(|entry| {
+            bytes += entry.bytes;
+            (bytes > kept_bytes).then_some(entry.position.index.0)
         })
+    }
+
+    /// Frees the oldest commands that are applied and durable, until the log takes at most `bytes_max` of memory.
+    pub(super) fn evict(&self, next_to_apply: u64, bytes_max: u64) {
+        let memory = &mut *self.lock();
+        while memory.cached_bytes > bytes_max
+            && let Some(entry) = memory.entries.get_mut(memory.evicted)
+            && entry.position.index.0 < next_to_apply.min(self.durable.get())
+        {
+            entry.payload.take_if(|payload| matches!(payload, Payload::Normal(_)));
+            memory.cached_bytes -= entry.bytes;
+            memory.evicted += 1;
+        }
+    }
+
+    /// Returns the entries in `range`, up to about `bytes_max` but at least one if there is one.
+    async fn read(&mut self, range: impl RangeBounds<u64>, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
+        let cached = self.lock().read(range, bytes_max);
+        if cached.iter().all(|entry| entry.payload.is_some()) {
+            self.reader = EntryReader::default();
+        }
+
+        let mut entries = Vec::with_capacity(cached.len());
+        for CachedEntry { position, payload, .. } in cached {
+            let payload = match payload {
+                Some(payload) => payload,
+                None => match Box::pin(self.reader.payload(&self.env, &self.wal, position)).await {
+                    Ok(bytes) => decode_payload(&bytes).ok_or_else(|| unknown_payload(position))?,
+                    // Its segment was removed meanwhile. This happens only to a reader whose leadership has ended.
+                    Err(_) if self.lock().purged.is_some_and(|purged| purged.index >= position.index) => break,
+                    Err(error) => return Err(error.into()),
+                },
+            };
+            let log_id = log_id_of(position);
+            entries.push(Entry { log_id, payload });
+        }
+        Ok(entries)
     }
 
     pub(super) fn wal(&self) -> &Wal<E> {
@@ -359,9 +425,9 @@ impl CachedLog {
 
     fn position(&self, index: u64) -> Option<Position> {
         let at = |position: Option<Position>| position.filter(|position| position.index.0 == index);
-        if let Some((_, first)) = self.entries.front()
+        if let Some(CachedEntry { position: first, .. }) = self.entries.front()
             && index >= first.index.0
-            && let Some((_, position)) = self.entries.get(usize::try_from(index - first.index.0).ok()?)
+            && let Some(CachedEntry { position, .. }) = self.entries.get(usize::try_from(index - first.index.0).ok()?)
         {
             return Some(*position);
         }
@@ -369,11 +435,11 @@ impl CachedLog {
     }
 
     /// Returns the entries in `range`, up to about `bytes_max` but at least one if there is one.
-    fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
-        let Some((_, first)) = self.entries.front() else {
+    fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<CachedEntry> {
+        let Some(first) = self.entries.front() else {
             return Vec::new();
         };
-        let first = first.index.0;
+        let first = first.position.index.0;
         let start = match range.start_bound() {
             Bound::Included(&start) => start,
             Bound::Excluded(&start) => start + 1,
@@ -391,16 +457,41 @@ impl CachedLog {
             .iter()
             .skip(skipped)
             .take(count)
-            .take_while(|(entry, _)| {
+            .take_while(|entry| {
                 // Tested before the entry is counted, so that one oversized entry is still returned.
-                let fits = bytes < bytes_max;
-                if let Payload::Normal(proposal) = &entry.payload {
-                    bytes += proposal.command_bytes();
-                }
+                let fits = bytes < bytes_max as u64;
+                bytes += entry.bytes;
                 fits
             })
-            .map(|(entry, _)| entry.clone())
+            .cloned()
             .collect()
+    }
+
+    fn push(&mut self, entry: CachedEntry) {
+        self.cached_bytes += entry.bytes;
+        self.entries.push_back(entry);
+    }
+
+    /// Removes the entries at the end for which `keeps` returns false.
+    fn truncate(&mut self, keeps: impl Fn(&Position) -> bool) {
+        while let Some(entry) = self.entries.pop_back_if(|entry| !keeps(&entry.position)) {
+            if self.evicted > self.entries.len() {
+                self.evicted -= 1;
+            } else {
+                self.cached_bytes -= entry.bytes;
+            }
+        }
+    }
+
+    /// Removes the entries up to and including an index.
+    fn purge(&mut self, upto: LogIndex) {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.position.index <= upto) {
+            if self.evicted > 0 {
+                self.evicted -= 1;
+            } else {
+                self.cached_bytes -= entry.bytes;
+            }
+        }
     }
 }
 
@@ -409,11 +500,11 @@ impl<E: Env> RaftLogReader<Types<E>> for LogStore<E> {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        Ok(self.lock().read(range, usize::MAX))
+        self.read(range, usize::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        Ok(self.lock().read(start..end, READ_BYTES_MAX))
+        self.read(start..end, READ_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -493,7 +584,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
                 if let Payload::Membership(_) = &entry.payload {
                     configured.push((position, entry.payload.clone()));
                 }
-                memory.entries.push_back((entry, position));
+                memory.push(CachedEntry::new(entry, position));
                 written.push(wal::Entry { position, payload });
             }
             memory.next_index()
@@ -527,9 +618,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
                 "truncation to an entry that the log does not hold"
             );
             let keeps = |position: &Position| last.is_some_and(|last| position.index.0 <= last.index);
-            while memory.entries.back().is_some_and(|(_, position)| !keeps(position)) {
-                memory.entries.pop_back();
-            }
+            memory.truncate(keeps);
             memory.term_starts.retain(keeps);
             memory.last = after;
             after
@@ -549,13 +638,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
                 term: Term(upto.leader_id.term),
                 chain: wal::Chain::default(),
             });
-            while memory
-                .entries
-                .front()
-                .is_some_and(|(_, position)| position.index <= upto.index)
-            {
-                memory.entries.pop_front();
-            }
+            memory.purge(upto.index);
             memory.purged = Some(upto);
             if memory.last.is_none_or(|last| last.index < upto.index) {
                 memory.last = Some(upto);
@@ -575,6 +658,7 @@ impl<E: Env> Clone for LogStore<E> {
             durable: self.durable.clone(),
             may_truncate_committed: self.may_truncate_committed,
             compares_logs: self.compares_logs,
+            reader: EntryReader::default(),
         }
     }
 }
@@ -633,6 +717,14 @@ fn encode_payload(payload: &Payload) -> Bytes {
             bytes.put_slice(&encoded);
             bytes.freeze()
         }
+    }
+}
+
+fn unknown_payload(position: Position) -> WalError {
+    WalError::Corrupt {
+        path: wal::FOLDER.to_owned(),
+        offset: 0,
+        what: format!("entry {} has an unknown payload", position.index),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
@@ -50,6 +50,8 @@ pub struct Machine<E: Env> {
     space_signal: Progress<E>,
     /// Entries before this index were committed before the start. They are replayed without being logged again.
     replayed_before: u64,
+    /// The number of I/O errors in saving or loading snapshots, and the last of them.
+    snapshot_errors: Arc<Mutex<(u64, Option<WalError>)>>,
 }
 
 /// Sizes in bytes that requests read without the state's lock.
@@ -150,6 +152,7 @@ impl<E: Env> Machine<E> {
             limits: LogLimits::new(wal::Settings::default().segment_bytes),
             sizes: Arc::new(sizes),
             space_signal: Progress::new(0),
+            snapshot_errors: Arc::default(),
         }
     }
 
@@ -316,6 +319,19 @@ impl<E: Env> Machine<E> {
         &self.snapshots
     }
 
+    /// Returns the number of I/O errors in saving or loading snapshots, and the last of them.
+    pub(super) fn snapshot_errors(&self) -> (u64, Option<WalError>) {
+        let errors = self.snapshot_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        errors.clone()
+    }
+
+    fn note_snapshot_error(&self, error: &WalError) {
+        if matches!(error, WalError::Io { .. }) {
+            let mut errors = self.snapshot_errors.lock().unwrap_or_else(PoisonError::into_inner);
+            *errors = (errors.0 + 1, Some(error.clone()));
+        }
+    }
+
     /// The index of the next entry to apply; changes whenever entries were applied.
     pub(super) fn applied(&self) -> &Progress<E> {
         &self.applied
@@ -406,6 +422,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             });
             // Published only after the state has changed, because linearizable reads wait for this index.
             self.applied.set(log_id.index + 1);
+            self.log.evict(log_id.index + 1, self.limits.cached_bytes());
             points::pass(&self.env, points::APPLY_BEFORE_REPLY);
             match responder {
                 Some(responder) => responder.send(Reply(reply)),
@@ -503,7 +520,10 @@ impl<E: Env> Machine<E> {
         let mut decoder = Decoder::default();
         let mut chunks = stored.chunks();
         loop {
-            let chunk = chunks.next().await?;
+            let chunk = chunks
+                .next()
+                .await
+                .inspect_err(|error| self.note_snapshot_error(error))?;
             self.env.yield_now().await;
             let Some(chunk) = chunk else { break };
             let add = move || decoder.add(&chunk).map(|()| decoder);
@@ -621,6 +641,29 @@ impl<E: Env> FrozenState<E> {
         &self.meta
     }
 
+    /// Writes the state to a temporary file, which is removed unless it is returned. Returns `None` if the state was
+    /// replaced meanwhile.
+    async fn write_file(&mut self, header: &[u8]) -> Result<Option<StoredSnapshot<E>>, WalError> {
+        let snapshots = self.machine.snapshots.clone();
+        let mut outgoing = snapshots.begin(header).await?;
+        let name = outgoing.name().to_owned();
+
+        let write = async {
+            loop {
+                match self.next_chunk() {
+                    Ok(Some(chunk)) => outgoing.add(&chunk).await?,
+                    Ok(None) => return outgoing.finish().await.map(Some),
+                    Err(StateReplaced) => return Ok(None),
+                }
+            }
+        };
+        let written = write.await;
+        if !matches!(written, Ok(Some(_))) {
+            snapshots.discard(&name).await?;
+        }
+        written
+    }
+
     /// Planted defect `snapshot-without-log-tail`: labels the snapshot with the last entry applied by now.
     fn label_late(&mut self) {
         let applied = self.machine.lock().applied;
@@ -643,19 +686,28 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
         let meta = self.meta.clone();
         let chain = self.chain;
         let header = encode_header(meta.clone(), chain, std::mem::take(&mut self.removed), &self.extensions)?;
-        let snapshots = self.machine.snapshots.clone();
-        let mut outgoing = snapshots.begin(&header).await?;
-        let stored = loop {
-            match self.next_chunk() {
-                Ok(Some(chunk)) => outgoing.add(&chunk).await?,
-                Ok(None) => break outgoing.finish().await?,
-                Err(StateReplaced) => {
-                    snapshots.discard(outgoing.name()).await?;
-                    let current = self.machine.get_current_snapshot().await?;
-                    return current.ok_or_else(|| io::Error::other("a snapshot took the state's place and is gone"));
-                }
+        let stored = match self.write_file(&header).await {
+            Ok(Some(stored)) => stored,
+            Ok(None) => {
+                let current = self.machine.get_current_snapshot().await?;
+                return current.ok_or_else(|| io::Error::other("a snapshot took the state's place and is gone"));
             }
+            // Only a temporary file was affected, and the log still has every entry. openraft would stop after an
+            // error, but it ignores a snapshot that is no newer than its last one.
+            Err(error @ WalError::Io { .. }) => {
+                tracing::error!(
+                    "cannot save a snapshot, and keeps the log instead: {}",
+                    error.with_advice()
+                );
+                self.machine.note_snapshot_error(&error);
+                return Ok(Snapshot {
+                    meta: SnapshotMeta::default(),
+                    snapshot: StoredSnapshot::placeholder(),
+                });
+            }
+            Err(error) => return Err(error.into()),
         };
+
         let is_kept = self.machine.keep(&meta, stored.clone()).await?;
         if let Some(last) = meta.last_log_id
             && is_kept
@@ -691,6 +743,7 @@ impl<E: Env> Clone for Machine<E> {
             sizes: Arc::clone(&self.sizes),
             space_signal: self.space_signal.clone(),
             replayed_before: self.replayed_before,
+            snapshot_errors: Arc::clone(&self.snapshot_errors),
         }
     }
 }

@@ -432,6 +432,7 @@ impl<E: Env> Node<E> {
     pub(super) async fn shorten_log(&self, context: Context) -> Result<(), ApiError> {
         let deadline = self.deadline(context);
         let applied = self.inner.machine.applied().get();
+        let (errors_before, _) = self.inner.machine.snapshot_errors();
         let trigger = || async {
             let triggered = self.raft().trigger().snapshot().await;
             triggered.map_err(|_| ApiError::stopped())?;
@@ -439,6 +440,20 @@ impl<E: Env> Node<E> {
         };
         let mut again_at = trigger().await?;
         let covered = loop {
+            if let (errors, Some(error)) = self.inner.machine.snapshot_errors()
+                && errors > errors_before
+            {
+                let code = if error.is_out_of_space() {
+                    Code::ResourceExhausted
+                } else {
+                    Code::Internal
+                };
+                return Err(ApiError::new(
+                    code,
+                    format!("cannot defragment: {}", error.with_advice()),
+                ));
+            }
+
             let covered = self.raft().metrics().borrow_watched().snapshot.map(|last| last.index);
             match covered {
                 Some(covered) if covered + 1 >= applied => break covered,

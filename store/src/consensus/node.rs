@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
+use futures_util::lock::Mutex as AsyncMutex;
 use openraft::Raft;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft_rt::{AsyncRuntime, Mutex as _, WatchReceiver as _};
+use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use rand_chacha::rand_core::Rng as _;
 use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
@@ -51,8 +52,6 @@ const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// The message of a removed member when it stops; see [`Node::failed`].
 pub const REMOVED: &str = "the member has been removed from the cluster for ever; its data are of no use any more";
 
-type AsyncMutex<E, T> = <<E as Env>::Runtime as AsyncRuntime>::Mutex<T>;
-
 /// A running member; clones are handles to it.
 pub struct Node<E: Env> {
     pub(super) inner: Arc<NodeState<E>>,
@@ -76,7 +75,7 @@ pub(super) struct NodeState<E: Env> {
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
-    pub(super) incoming: AsyncMutex<E, Option<(ContentId, SnapshotReceiver<E>)>>,
+    pub(super) incoming: AsyncMutex<Option<(ContentId, SnapshotReceiver<E>)>>,
     pub(super) assembly: Assembly,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Folder<E>>,
@@ -233,12 +232,15 @@ impl<E: Env> Node<E> {
             election: settings.election,
             defect: timing_defect,
         };
-        let raft = Raft::new(own.0, config, network, log.clone(), machine.clone())
-            .await
-            .map_err(|error| StartError::Folder {
+        let raft = Raft::new(own.0, config, network, log.clone(), machine.clone()).await;
+        let raft = raft.map_err(|error| match log.wal().failure().or(machine.snapshot_errors().1) {
+            // An error of the system says nothing about the data.
+            Some(error) => StartError::Wal(error),
+            None => StartError::Folder {
                 why: format!("its log and its snapshot do not make a state: {error}"),
                 remedy: settings.remedy(Some(own)),
-            })?;
+            },
+        })?;
         let begins_alone =
             folder.as_ref().is_none_or(Folder::had_begun) || settings.joining.is_none() && settings.peers.len() == 1;
         let node = Self {
@@ -256,7 +258,7 @@ impl<E: Env> Node<E> {
                 capability,
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
-                incoming: AsyncMutex::<E, _>::new(None),
+                incoming: AsyncMutex::default(),
                 assembly: Assembly::default(),
                 folder,
                 gate: AdmissionGate::new(),
@@ -319,20 +321,16 @@ impl<E: Env> Node<E> {
         let stopped = async move { while metrics.changed().await.is_ok() {} };
         let first = E::Runtime::select2(wal.failed(), stopped).await;
         match (first, self.inner.log.wal().failure()) {
-            (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.to_string(),
+            (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.with_advice(),
             (openraft_rt::Select2::Second(()), None) => {
-                match &self.inner.raft.metrics().borrow_watched().running_state {
-                    Ok(()) => self.with_restart_advice("consensus stopped unexpectedly; see the log for a panic"),
-                    Err(error) => self.with_restart_advice(&format!("consensus has stopped: {error}")),
-                }
+                let why = match &self.inner.raft.metrics().borrow_watched().running_state {
+                    Ok(()) => "consensus stopped unexpectedly; see the log for a panic".to_owned(),
+                    Err(error) => format!("consensus has stopped: {error}"),
+                };
+                // Only a start can tell whether the data is damaged, so there is no advice to replace it.
+                format!("{why}. Keep the data directory, and restart the node; it checks its data when it starts")
             }
         }
-    }
-
-    /// Returns the message for a stop after which only a restart can tell whether the data are to blame.
-    fn with_restart_advice(&self, why: &str) -> String {
-        let remedy = self.inner.settings.remedy(Some(self.inner.own));
-        format!("{why}. Restart the node. If it stops again, its data is damaged. {remedy}")
     }
 
     /// Stops consensus and writes everything that is pending.

@@ -36,6 +36,11 @@ impl LogLimits {
         stored_bytes > 2 * (live_bytes + self.unit_bytes)
     }
 
+    /// Returns how many bytes of applied entries stay in memory. A follower that is further behind is served from the disk.
+    pub fn cached_bytes(self) -> u64 {
+        self.unit_bytes
+    }
+
     /// Returns how many bytes of entries may stay in the log before a snapshot. A follower that needs more receives the
     /// snapshot, which is then not much larger.
     pub fn kept_bytes(self, live_bytes: u64) -> u64 {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nix::sys::statvfs::statvfs;
 use prometheus::proto::MetricFamily;
 use tokio::runtime::Handle;
 use tribunal_env::{Disk, DiskFile, OpenMode};
@@ -110,6 +111,15 @@ impl Disk for AnyDisk {
             }
             Self::Volatile(disk) => disk.sync_dir(folder),
         }
+    }
+
+    fn available_bytes(&self, folder: &str) -> Option<u64> {
+        let Self::Real(disk) = self else { return None };
+        // Some file systems report no sizes at all.
+        let sizes = statvfs(&disk.root.join(folder))
+            .ok()
+            .filter(|sizes| sizes.blocks() > 0)?;
+        u64::try_from(u128::from(sizes.blocks_available()) * u128::from(sizes.fragment_size())).ok()
     }
 }
 

@@ -25,6 +25,7 @@ pub struct NodeOptions {
     pub(super) concurrent_streams_max: Option<u32>,
     /// The interval and the timeout of pings to clients.
     pub(super) keepalive: Option<(Duration, Duration)>,
+    pub(super) notifies_systemd: bool,
 }
 
 impl From<ServerSettings> for NodeOptions {
@@ -89,6 +90,14 @@ impl NodeOptions {
     #[must_use]
     pub fn enable_grpc_gateway(mut self, enable: bool) -> Self {
         self.disables_gateway = !enable;
+        self
+    }
+
+    /// Sets whether the member sends `READY=1` to `$NOTIFY_SOCKET` when it is ready. By default it does not, because it
+    /// may be only a part of the service.
+    #[must_use]
+    pub fn notify_systemd(mut self, notify: bool) -> Self {
+        self.notifies_systemd = notify;
         self
     }
 

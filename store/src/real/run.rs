@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
@@ -20,15 +19,18 @@ use super::authority::AuthorityRepair;
 use super::compactor::compact;
 use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
+use super::descriptors::{Budget, Budgets};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
 use super::etcd_data;
 use super::evidence::EvidenceFile;
+use super::listener::{Listener, socket_path};
 use super::metrics;
-use super::monitor::report_quorum;
+use super::monitor::{report_peer_urls, report_quorum};
 use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
+use super::systemd;
 use super::tls::{Acceptor, Side, TlsDialer, TlsFiles, incoming};
 use super::transport::{GrpcTransport, PeerAddresses, ask_to_join};
 use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
@@ -94,10 +96,15 @@ async fn serve_until(
     etcd_data::reject(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
     let tls = Tls::open(&config, &options)?;
-    let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref()).await?;
-    let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref()).await?;
-    let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref()).await?;
-    let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref()).await?;
+    // Members connect to each other only over TCP.
+    if let Some(url) = config.listen_peer_urls.iter().find(|url| socket_path(url).is_some()) {
+        return Err(NodeError::Url { url: url.clone() });
+    }
+    let budgets = Budgets::of_process();
+    let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref(), &budgets.peers).await?;
+    let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref(), &budgets.clients).await?;
+    let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
+    let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref(), &budgets.monitoring).await?;
     let evidence = match &config.evidence {
         None => None,
         Some(path) => Some(EvidenceFile::create(path).map_err(|source| NodeError::Evidence {
@@ -208,7 +215,8 @@ async fn serve_until(
             Ok(())
         }
         never = report_quorum(&node, &env, Duration::from_millis(config.heartbeat_ms)) => match never {},
-        never = announce(&config, &node) => match never {},
+        never = report_peer_urls(&node, &config) => match never {},
+        never = announce(&config, &node, options.notifies_systemd) => match never {},
         why = node.failed() => {
             if why == REMOVED {
                 tracing::warn!("{}: {REMOVED}", config.name);
@@ -232,7 +240,7 @@ async fn serve_until(
 }
 
 /// Reports what the member waits for, and when it is ready. Never returns.
-async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
+async fn announce(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: bool) -> Infallible {
     let mut reported = None;
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
@@ -256,6 +264,9 @@ async fn announce(config: &NodeConfig, node: &Node<RealEnv>) -> Infallible {
             node.id(),
             config.listen_client_urls.join(",")
         );
+        if notifies_systemd && let Err(error) = systemd::notify_ready() {
+            tracing::warn!(%error, "cannot notify systemd through NOTIFY_SOCKET");
+        }
     };
     tokio::join!(node.follow(|line| tracing::info!("{line}")), ready);
     std::future::pending().await
@@ -475,39 +486,22 @@ impl Tls {
     }
 }
 
-/// Opens the sockets for these URLs, with certificates for `https`.
+/// Opens the sockets for these URLs, with certificates for `https` and `unixs`.
 async fn listen(
     urls: &[String],
     acceptor: Option<&Acceptor>,
-) -> Result<Vec<(TcpListener, Option<Acceptor>)>, NodeError> {
+    budget: &Budget,
+) -> Result<Vec<(Listener, Option<Acceptor>)>, NodeError> {
     let mut listeners = Vec::new();
     for url in urls {
-        let address = address_of(url)?;
-        let listener = TcpListener::bind(&address)
-            .await
-            .map_err(|source| match source.kind() {
-                io::ErrorKind::AddrInUse => NodeError::AddressInUse { address },
-                _ => NodeError::Listen { address, source },
-            })?;
+        let listener = Listener::bind(url, budget.clone()).await?;
         listeners.push((listener, acceptor.filter(|_| is_secure(url)).cloned()));
     }
     Ok(listeners)
 }
 
 fn is_secure(url: &str) -> bool {
-    url.starts_with("https://")
-}
-
-/// Returns the `HOST:PORT` of an `http` or `https` URL.
-fn address_of(url: &str) -> Result<String, NodeError> {
-    let invalid = || NodeError::Url { url: url.to_owned() };
-    let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let address = address.ok_or_else(invalid)?.trim_end_matches('/');
-    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
-    if host.is_empty() || port.parse::<u16>().is_err() {
-        return Err(invalid());
-    }
-    Ok(address.to_owned())
+    url.starts_with("https://") || url.starts_with("unixs://")
 }
 
 #[cfg(test)]
@@ -525,20 +519,5 @@ mod tests {
         }
         drop(locks);
         lock_data_dir(folder.path()).expect("nobody uses it any more");
-    }
-
-    #[test]
-    fn only_urls_with_host_and_port_are_listened_on() {
-        assert_eq!(address_of("http://127.0.0.1:2379").expect("a URL"), "127.0.0.1:2379");
-        assert_eq!(address_of("https://[::1]:1/").expect("a URL"), "[::1]:1");
-        for wrong in [
-            "127.0.0.1:1",
-            "http://127.0.0.1",
-            "http://:1",
-            "http://h:p",
-            "ftp://h:1",
-        ] {
-            assert!(address_of(wrong).is_err(), "{wrong}");
-        }
     }
 }

@@ -20,6 +20,7 @@ use tribunal_proto::peer::{PeerCall, PeerMessage, PeerReply};
 
 use super::calls::{PREFACE, answer_all};
 use super::env::RealEnv;
+use super::listener::Listener;
 use super::tls::{Acceptor, Connection, Side, incoming};
 use super::transport::{GREETING, STREAM_LENGTH, WINDOW_BYTES};
 use crate::consensus::wire::{JOIN, MESSAGE_BYTES_MAX};
@@ -73,12 +74,12 @@ pub async fn serve_peers(
     own: MemberId,
     answers: Arc<impl CallHandler>,
 ) -> Result<(), tonic::transport::Error> {
-    serve_peers_with(listener, None, own, answers).await
+    serve_peers_with(Listener::unlimited(listener), None, own, answers).await
 }
 
 /// Like [`serve_peers`], with TLS if there is an acceptor.
 pub(super) async fn serve_peers_with(
-    listener: TcpListener,
+    listener: Listener,
     acceptor: Option<Acceptor>,
     own: MemberId,
     answers: Arc<impl CallHandler>,

@@ -1,25 +1,23 @@
 //! The value of `--auth-token`, and the keys of JSON Web Tokens.
 //!
-//! Source: etcd, `server/auth/options.go`; RFC 7518 for the algorithms.
+//! Source: etcd, `server/auth/options.go`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read as _;
 use std::sync::Arc;
-use std::time::Duration;
 
-use ring::hmac;
-use ring::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey};
 use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
-use rustls::server::ParsedCertificate;
-use rustls::sign::Signer;
+use x509_parser::parse_x509_certificate;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
+use super::jwt_crypto::{self, Method};
 use crate::api::{JwtKey, TOKEN_TTL};
-use crate::service::{ApiError, Code};
 
 /// Maximum size of a key file. An RSA key of 8,192 bits takes 7 kB.
 const KEY_BYTES_MAX: u64 = 1 << 20;
@@ -29,7 +27,7 @@ const METHODS: &str = "HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, P
 /// The kind of token that a user gets for a password. The default is `simple`.
 #[derive(Clone, Debug, Default)]
 pub struct TokenKind {
-    pub(super) jwt: Option<Arc<dyn JwtKey>>,
+    pub(super) jwt: Option<Arc<JwtKey>>,
 }
 
 /// An invalid value of `--auth-token`, or a key that cannot be used.
@@ -59,166 +57,89 @@ impl TokenKind {
             }
         }
         let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
-        let algorithm = take("sign-method").unwrap_or_default().to_owned();
+        let name = take("sign-method").unwrap_or_default();
         let ttl = take("ttl").map_or(Ok(TOKEN_TTL), |ttl| {
             humantime::parse_duration(ttl).map_err(|error| invalid(format_args!("ttl={ttl}: {error}")))
         })?;
-        let key = Key::open(&algorithm, take("priv-key"), take("pub-key"))?;
+
+        let unknown = || invalid(format_args!("sign-method must be {METHODS}, not {name:?}"));
+        let algorithm: Algorithm = name.parse().map_err(|_| unknown())?;
+        let (private, public) = (take("priv-key"), take("pub-key"));
+        let (signing, verifying) = match Method::of(algorithm).ok_or_else(unknown)? {
+            Method::Shared(_) => open_secret(algorithm, private)?,
+            Method::Pair(scheme, _) => open_pair(algorithm, scheme, private, public)?,
+        };
+        jwt_crypto::install();
+
         for option in options.keys() {
             tracing::warn!(?option, "--auth-token has an unknown option, which is ignored");
         }
         Ok(Self {
-            jwt: Some(Arc::new(JwtSettings { algorithm, ttl, key })),
+            jwt: Some(Arc::new(JwtKey::new(algorithm, signing, verifying, ttl))),
         })
     }
 }
 
-#[derive(Debug)]
-struct JwtSettings {
-    algorithm: String,
-    ttl: Duration,
-    key: Key,
+/// The key that signs tokens, if there is one, and the key that verifies them.
+type Keys = (Option<EncodingKey>, DecodingKey);
+
+fn open_secret(algorithm: Algorithm, path: Option<&str>) -> Result<Keys, TokenKindError> {
+    let secret = path.map(read).transpose()?.unwrap_or_default();
+    let empty = |_| invalid(format_args!("{algorithm:?} needs priv-key=FILE with a secret"));
+    let signing = EncodingKey::from_secret(&secret).map_err(empty)?;
+    Ok((Some(signing), DecodingKey::from_secret(&secret).map_err(empty)?))
 }
 
-#[derive(Debug)]
-enum Key {
-    Shared(hmac::Key),
-    Pair {
-        signer: Option<Box<dyn Signer>>,
-        public: UnparsedPublicKey<Vec<u8>>,
-    },
-}
-
-impl JwtKey for JwtSettings {
-    fn algorithm(&self) -> &str {
-        &self.algorithm
+fn open_pair(
+    algorithm: Algorithm,
+    scheme: SignatureScheme,
+    private: Option<&str>,
+    public: Option<&str>,
+) -> Result<Keys, TokenKindError> {
+    let mut private_key = None;
+    let mut key = None;
+    if let Some(path) = private {
+        let unfit = || invalid(format_args!("{path} has no private key in PEM for {algorithm:?}"));
+        let der = PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| unfit())?;
+        let parsed = any_supported_type(&der).map_err(|_| unfit())?;
+        parsed.choose_scheme(&[scheme]).ok_or_else(unfit)?;
+        key = parsed.public_key().and_then(|info| key_in(&info));
+        private_key = Some(der);
     }
-
-    fn ttl(&self) -> Duration {
-        self.ttl
-    }
-
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, ApiError> {
-        self.key.sign(message)
-    }
-
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        self.key.verify(message, signature)
-    }
-}
-
-impl Key {
-    fn open(method: &str, private: Option<&str>, public: Option<&str>) -> Result<Self, TokenKindError> {
-        use SignatureScheme as Scheme;
-        let shared = |algorithm| {
-            let secret = private.map(read).transpose()?.filter(|secret| !secret.is_empty());
-            let secret = secret.ok_or_else(|| invalid(format_args!("{method} needs priv-key=FILE with a secret")))?;
-            Ok(Self::Shared(hmac::Key::new(algorithm, &secret)))
-        };
-        let pair = |scheme, verification| Self::open_pair(method, scheme, verification, private, public);
-        match method {
-            "HS256" => shared(hmac::HMAC_SHA256),
-            "HS384" => shared(hmac::HMAC_SHA384),
-            "HS512" => shared(hmac::HMAC_SHA512),
-            "RS256" => pair(Scheme::RSA_PKCS1_SHA256, &algorithms::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => pair(Scheme::RSA_PKCS1_SHA384, &algorithms::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => pair(Scheme::RSA_PKCS1_SHA512, &algorithms::RSA_PKCS1_2048_8192_SHA512),
-            "PS256" => pair(Scheme::RSA_PSS_SHA256, &algorithms::RSA_PSS_2048_8192_SHA256),
-            "PS384" => pair(Scheme::RSA_PSS_SHA384, &algorithms::RSA_PSS_2048_8192_SHA384),
-            "PS512" => pair(Scheme::RSA_PSS_SHA512, &algorithms::RSA_PSS_2048_8192_SHA512),
-            "ES256" => pair(Scheme::ECDSA_NISTP256_SHA256, &algorithms::ECDSA_P256_SHA256_FIXED),
-            "ES384" => pair(Scheme::ECDSA_NISTP384_SHA384, &algorithms::ECDSA_P384_SHA384_FIXED),
-            "EdDSA" => pair(Scheme::ED25519, &algorithms::ED25519),
-            _ => Err(invalid(format_args!("sign-method must be {METHODS}, not {method:?}"))),
+    if let Some(path) = public {
+        let given = public_key(&read(path)?);
+        let given = given.ok_or_else(|| invalid(format_args!("{path} has no public key or certificate in PEM")))?;
+        if *key.get_or_insert_with(|| given.clone()) != given {
+            return Err(invalid(format_args!("{path} is not the public key of priv-key")));
         }
     }
 
-    fn open_pair(
-        method: &str,
-        scheme: SignatureScheme,
-        verification: &'static dyn VerificationAlgorithm,
-        private: Option<&str>,
-        public: Option<&str>,
-    ) -> Result<Self, TokenKindError> {
-        let (mut signer, mut key) = (None, None);
-        if let Some(path) = private {
-            let unfit = || invalid(format_args!("{path} has no private key in PEM for {method}"));
-            let private = PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| unfit())?;
-            let private = any_supported_type(&private).map_err(|_| unfit())?;
-            signer = Some(private.choose_scheme(&[scheme]).ok_or_else(unfit)?);
-            key = private.public_key().and_then(|info| key_in(&info));
-        }
-        if let Some(path) = public {
-            let given = public_key(&read(path)?);
-            let given = given.ok_or_else(|| invalid(format_args!("{path} has no public key or certificate in PEM")))?;
-            if *key.get_or_insert_with(|| given.clone()) != given {
-                return Err(invalid(format_args!("{path} is not the public key of priv-key")));
-            }
-        }
-        let key = key.ok_or_else(|| invalid(format_args!("{method} needs priv-key=FILE or pub-key=FILE")))?;
-        Ok(Self::Pair {
-            signer,
-            public: UnparsedPublicKey::new(verification, key),
-        })
-    }
-
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, ApiError> {
-        let signer = match self {
-            Self::Shared(key) => return Ok(hmac::sign(key, message).as_ref().to_vec()),
-            Self::Pair { signer, .. } => signer.as_ref(),
-        };
-        let verify_only = || ApiError::new(Code::Unknown, "auth: token signing attempted with verify-only key");
-        let signer = signer.ok_or_else(verify_only)?;
-        let signature = signer.sign(message).ok().and_then(|signature| match signer.scheme() {
-            SignatureScheme::ECDSA_NISTP256_SHA256 => fixed_width(&signature, 32),
-            SignatureScheme::ECDSA_NISTP384_SHA384 => fixed_width(&signature, 48),
-            _ => Some(signature),
-        });
-        signature.ok_or_else(|| ApiError::new(Code::Internal, "the token cannot be signed"))
-    }
-
-    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        match self {
-            Self::Shared(key) => hmac::verify(key, message, signature).is_ok(),
-            Self::Pair { public, .. } => public.verify(message, signature).is_ok(),
-        }
-    }
-}
-
-/// Converts an ECDSA signature from the form of TLS, a sequence of two integers, to that of tokens.
-fn fixed_width(signature: &[u8], width: usize) -> Option<Vec<u8>> {
-    let numbers = yasna::parse_der(signature, |reader| {
-        reader.collect_sequence_of(|number| Ok(number.read_bigint_bytes()?.0))
-    });
-    let padded = |number: &Vec<u8>| {
-        let digits = &number[number.len().saturating_sub(width)..];
-        [&vec![0; width - digits.len()], digits].concat()
-    };
-    Some(numbers.ok()?.iter().flat_map(padded).collect())
+    let public = key.ok_or_else(|| invalid(format_args!("{algorithm:?} needs priv-key=FILE or pub-key=FILE")))?;
+    let private = private_key.as_ref().map(PrivateKeyDer::secret_der);
+    Ok(match algorithm.family() {
+        AlgorithmFamily::Rsa => (
+            private.map(EncodingKey::from_rsa_der),
+            DecodingKey::from_rsa_der(&public),
+        ),
+        AlgorithmFamily::Ec => (private.map(EncodingKey::from_ec_der), DecodingKey::from_ec_der(&public)),
+        _ => (private.map(EncodingKey::from_ed_der), DecodingKey::from_ed_der(&public)),
+    })
 }
 
 /// Returns the key in a PEM file that has a public key or a certificate.
 fn public_key(pem: &[u8]) -> Option<Vec<u8>> {
-    let info = SubjectPublicKeyInfoDer::from_pem_slice(pem).ok().or_else(|| {
-        let certificate = CertificateDer::from_pem_slice(pem).ok()?;
-        Some(
-            ParsedCertificate::try_from(&certificate)
-                .ok()?
-                .subject_public_key_info(),
-        )
-    })?;
-    key_in(&info)
+    if let Ok(info) = SubjectPublicKeyInfoDer::from_pem_slice(pem) {
+        return key_in(&info);
+    }
+    let certificate = CertificateDer::from_pem_slice(pem).ok()?;
+    let (_, certificate) = parse_x509_certificate(&certificate).ok()?;
+    key_in(certificate.public_key().raw)
 }
 
 /// Returns the key in a `SubjectPublicKeyInfo` (RFC 5280 §4.1), without its algorithm.
 fn key_in(info: &[u8]) -> Option<Vec<u8>> {
-    let key = yasna::parse_der(info, |reader| {
-        reader.read_sequence(|parts| {
-            parts.next().read_der()?;
-            Ok(parts.next().read_bitvec_bytes()?.0)
-        })
-    });
-    key.ok()
+    let (_, info) = SubjectPublicKeyInfo::from_der(info).ok()?;
+    Some(info.subject_public_key.data.to_vec())
 }
 
 fn read(path: &str) -> Result<Vec<u8>, TokenKindError> {
@@ -237,10 +158,12 @@ fn invalid(reason: impl Display) -> TokenKindError {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::time::Duration;
 
     use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
 
     use super::*;
+    use crate::api::jwt::{JwtClaims, issue};
 
     #[test]
     fn a_public_key_verifies_what_its_private_key_signs() {
@@ -262,27 +185,19 @@ mod tests {
             let other = write("other", other.public_key_pem());
             let signing = open(format!("sign-method={method},priv-key={private},ttl=10m")).expect(method);
             let verifying = open(format!("sign-method={method},pub-key={public}")).expect(method);
-            assert_eq!((signing.ttl().as_secs(), verifying.ttl().as_secs()), (600, 300));
-            let signature = signing.sign(b"message").expect("signed");
-            assert!(verifying.verify(b"message", &signature) && !verifying.verify(b"other", &signature));
-            assert!(
-                verifying
-                    .sign(b"message")
-                    .expect_err("no key")
-                    .text
-                    .contains("verify-only")
-            );
+            let token = issue(&signing, "user", b"", 1, Duration::ZERO).expect("signed");
+            let claims = JwtClaims::verify(&verifying, &token).expect("verified");
+            assert!(claims.is_valid_at(Duration::from_secs(599)) && !claims.is_valid_at(Duration::from_secs(600)));
+            let stranger = open(format!("sign-method={method},pub-key={other}")).expect(method);
+            assert!(JwtClaims::verify(&stranger, &token).is_none());
+            let unsigned = issue(&verifying, "user", b"", 1, Duration::ZERO).expect_err("no key");
+            assert!(unsigned.text.contains("verify-only"));
+
             let mismatch = open(format!("sign-method={method},priv-key={private},pub-key={other}"));
             assert!(mismatch.expect_err(method).0.contains("is not the public key"));
             let unfit = open(format!("sign-method=RS256,priv-key={private}"));
             assert!(unfit.expect_err(method).0.contains("no private key in PEM for RS256"));
         }
-    }
-
-    #[test]
-    fn short_and_long_numbers_of_a_signature_get_the_same_width() {
-        let signature = [0x30, 8, 2, 1, 7, 2, 3, 0, 0x80, 1];
-        assert_eq!(fixed_width(&signature, 2), Some(vec![0, 7, 0x80, 1]));
     }
 
     #[test]

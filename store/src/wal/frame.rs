@@ -138,7 +138,8 @@ pub fn scan(bytes: &[u8], first_batch: u64, last: bool) -> Result<Scan, Damage> 
     damage.map_or(Ok(scan), Err)
 }
 
-/// Planted defect `recovery-stops-at-corruption`: like [`scan`], but treats damage and everything after it as a torn write.
+/// Like [`scan`], but treats damage and everything after it as a torn write. Recovery does that only with the planted
+/// defect `recovery-stops-at-corruption`.
 pub fn scan_up_to_damage(bytes: &[u8], first_batch: u64) -> Scan {
     let (mut scan, damage) = walk(bytes, first_batch, true);
     scan.torn |= damage.is_some();

@@ -19,6 +19,7 @@
 //! The watermark outside of it can (`crate::folder`). Snapshots are separate files ([`snapshot`]).
 
 pub mod frame;
+mod reader;
 pub mod record;
 pub mod recovery;
 pub mod snapshot;
@@ -31,6 +32,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::defect::Defects;
 
+pub(crate) use reader::EntryReader;
 pub use record::{Ballot, Entry, Position, Record};
 pub use recovery::LogImage;
 pub use snapshot::SnapshotStore;
@@ -127,6 +129,20 @@ impl WalError {
             message: error.to_string(),
             kind: error.kind(),
         }
+    }
+
+    /// Returns true if the disk or the user's quota is full.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        let kinds = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+        matches!(self, Self::Io { kind, .. } if kinds.contains(kind))
+    }
+
+    /// Describes the error, with advice if the disk is full.
+    pub(crate) fn with_advice(&self) -> String {
+        if self.is_out_of_space() {
+            return format!("{self}. The data is intact; free some disk space");
+        }
+        self.to_string()
     }
 }
 

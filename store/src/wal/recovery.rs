@@ -400,7 +400,7 @@ async fn take_unfinished<D: Disk>(disk: &D, numbers: &mut Vec<u64>) -> Result<Op
     Ok(Some(path))
 }
 
-async fn read_all<F: DiskFile>(file: &F, path: &str) -> Result<bytes::Bytes, WalError> {
+pub(super) async fn read_all<F: DiskFile>(file: &F, path: &str) -> Result<bytes::Bytes, WalError> {
     let length = file.len().await.map_err(|e| WalError::io("measure", path, &e))?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     file.read_at(0, length)

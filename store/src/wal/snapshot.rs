@@ -12,6 +12,7 @@
 //! The name contains the last entry of the snapshot, and the batch of the member's log that was durable by then: a log
 //! that ends before that batch is an older copy.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -49,6 +50,10 @@ const COPY_BYTES: usize = 1 << 20;
 /// Bytes written between syncs. The log's next sync waits behind them on the device, and so do the clients that write.
 const SYNC_BYTES: u64 = 4 << 20;
 
+/// Free space that a snapshot leaves for the log, whose failed write would stop the member. A smaller snapshot leaves its
+/// own size, so that it can still replace a long log on a disk that is almost full.
+const RESERVED_BYTES: u64 = 16 << 20;
+
 /// Identifies the content of a snapshot: the hash at its end.
 pub type ContentId = u128;
 
@@ -60,7 +65,8 @@ pub struct StoredSnapshot<E: Env> {
 
 /// The part that does not depend on the name; shared, since consensus clones snapshots.
 struct Content<E: Env> {
-    file: <E::Disk as Disk>::File,
+    /// `None` for [`StoredSnapshot::placeholder`].
+    file: Option<<E::Disk as Disk>::File>,
     meta: Bytes,
     id: ContentId,
     length: u64,
@@ -132,7 +138,10 @@ impl<E: Env> SnapshotStore<E> {
             hash: Xxh3::new(),
             unwritten: BytesMut::from(&MAGIC[..]),
         };
-        outgoing.add(meta).await?;
+        if let Err(error) = outgoing.add(meta).await {
+            self.discard(outgoing.name()).await?;
+            return Err(error);
+        }
         Ok(outgoing)
     }
 
@@ -229,6 +238,26 @@ impl<E: Env> SnapshotStore<E> {
 }
 
 impl<E: Env> StoredSnapshot<E> {
+    /// Returns a snapshot without a file, which cannot be read.
+    pub(crate) fn placeholder() -> Self {
+        let content = Content {
+            file: None,
+            meta: Bytes::new(),
+            id: 0,
+            length: 0,
+            home: Arc::default(),
+        };
+        Self {
+            name: UNFINISHED.into(),
+            content: Arc::new(content),
+        }
+    }
+
+    fn file(&self) -> Result<&<E::Disk as Disk>::File, WalError> {
+        let missing = || WalError::io("read", &path_of(&self.name), &io::ErrorKind::NotFound.into());
+        self.content.file.as_ref().ok_or_else(missing)
+    }
+
     /// The owner's metadata.
     pub fn meta(&self) -> &Bytes {
         &self.content.meta
@@ -252,7 +281,7 @@ impl<E: Env> StoredSnapshot<E> {
     /// Returns at most `bytes_max` bytes of the file from `offset`.
     pub async fn piece(&self, offset: u64, bytes_max: usize) -> Result<Bytes, WalError> {
         let path = path_of(&self.name);
-        let piece = self.content.file.read_at(offset, bytes_max).await;
+        let piece = self.file()?.read_at(offset, bytes_max).await;
         let piece = piece.map_err(|e| WalError::io("read", &path, &e))?;
         if piece.is_empty() && offset < self.length() {
             return Err(corrupt(&path, offset, "it has become shorter"));
@@ -278,7 +307,7 @@ pub struct Chunks<E: Env> {
 impl<E: Env> Chunks<E> {
     /// Returns the next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<Bytes>, WalError> {
-        let (_, content) = read_frame(&self.stored.content.file, &path_of(&self.stored.name), self.at).await?;
+        let (_, content) = read_frame(self.stored.file()?, &path_of(&self.stored.name), self.at).await?;
         self.at += FRAME_HEAD_BYTES + content.len() as u64;
         Ok((!content.is_empty()).then_some(content))
     }
@@ -341,6 +370,17 @@ impl<E: Env> SnapshotReceiver<E> {
     /// Adds the next piece.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), WalError> {
         let length = piece.len() as u64;
+        let needed = length + RESERVED_BYTES.min(self.length + length);
+        if self
+            .env
+            .disk()
+            .available_bytes(FOLDER)
+            .is_some_and(|free| free < needed)
+        {
+            let error = io::Error::new(io::ErrorKind::StorageFull, "the disk is almost full");
+            return Err(WalError::io("write", &path_of(&self.name), &error));
+        }
+
         let written = self.file.write_at(self.length, piece).await;
         written.map_err(|e| WalError::io("write", &path_of(&self.name), &e))?;
         self.length += length;
@@ -448,7 +488,7 @@ async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Sto
         return Err(corrupt(&path, at + HASH_BYTES, "something follows its end"));
     }
     let content = Content {
-        file,
+        file: Some(file),
         meta: meta.unwrap_or_default(),
         id,
         length,
@@ -501,7 +541,7 @@ async fn remove<D: Disk>(disk: &D, name: &str) -> Result<(), WalError> {
     let path = path_of(name);
     match disk.remove(&path).await {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(WalError::io("remove", &path, &error)),
     }
 }

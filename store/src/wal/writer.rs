@@ -6,8 +6,8 @@
 //! evidence recorded, before it is written, and it is durable before the next entry is written.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft_rt::{
@@ -45,6 +45,9 @@ type Receiver<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Mpsc as Mpsc>::Rec
 type WatchSender<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Sender<T>;
 type WatchReceiver<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Receiver<T>;
 
+/// The list of segments as of its last change, so the highest entry of the active one may be outdated.
+type PublishedSegments = Arc<Mutex<Vec<Segment>>>;
+
 enum Job {
     Append(Vec<Entry>, DurableCallback),
     Vote(Ballot, DurableCallback),
@@ -70,7 +73,7 @@ enum WatermarkSource<E: Env> {
 pub struct Wal<E: Env> {
     queue: Sender<E, Job>,
     failure: WatchReceiver<E, Option<WalError>>,
-    size_bytes: Arc<AtomicU64>,
+    segments: PublishedSegments,
     durable_batch: Arc<AtomicU64>,
     start_note: u64,
 }
@@ -107,7 +110,7 @@ impl<E: Env> Wal<E> {
         let image = recovered.image.clone();
         let (queue, requests) = <E::Runtime as AsyncRuntime>::Mpsc::channel(QUEUE_LENGTH);
         let (failed, failure) = <E::Runtime as AsyncRuntime>::Watch::channel(None);
-        let size_bytes = Arc::new(AtomicU64::new(0));
+        let segments = PublishedSegments::default();
         let durable_batch = Arc::new(AtomicU64::new(0));
         let mut state = recovered.image;
         // The writer needs only the state that opens a segment, not the entries.
@@ -123,7 +126,7 @@ impl<E: Env> Wal<E> {
             deferred_commit: Vec::new(),
             failed,
             unsynced: Vec::new(),
-            size_bytes: Arc::clone(&size_bytes),
+            published: Arc::clone(&segments),
             durable_batch: Arc::clone(&durable_batch),
             covered: 0,
             watermark: None,
@@ -142,7 +145,7 @@ impl<E: Env> Wal<E> {
             // Includes what the previous process wrote but did not note.
             watermark.start(reached).await?;
         }
-        writer.publish_size();
+        writer.publish_segments();
         durable_batch.store(writer.next_batch - 1, Ordering::Relaxed);
         let start_note = writer.watermark.as_ref().map_or(0, Watermark::number);
         drop(E::Runtime::spawn(writer.run(requests)));
@@ -150,7 +153,7 @@ impl<E: Env> Wal<E> {
             Self {
                 queue,
                 failure,
-                size_bytes,
+                segments,
                 durable_batch,
                 start_note,
             },
@@ -205,7 +208,18 @@ impl<E: Env> Wal<E> {
 
     /// Size of all segments in bytes, including unwritten parts.
     pub fn size_bytes(&self) -> u64 {
-        self.size_bytes.load(Ordering::Relaxed)
+        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        segments.iter().map(|segment| segment.size).sum()
+    }
+
+    /// Returns the numbers of the segments that may hold an entry, in order.
+    pub(super) fn segments_reaching(&self, index: LogIndex) -> Vec<u64> {
+        let segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((active, closed)) = segments.split_last() else {
+            return Vec::new();
+        };
+        let closed = closed.iter().filter(|segment| segment.index_max >= Some(index));
+        closed.chain([active]).map(|segment| segment.number).collect()
     }
 
     /// The error that stopped the log, if any.
@@ -266,7 +280,7 @@ struct Writer<E: Env> {
     failed: WatchSender<E, Option<WalError>>,
     /// With a planted defect: evidence of what is written but not synced yet.
     unsynced: Vec<Evidence>,
-    size_bytes: Arc<AtomicU64>,
+    published: PublishedSegments,
     durable_batch: Arc<AtomicU64>,
     /// One more than the last entry of the newest snapshot kept since the start.
     covered: u64,
@@ -635,13 +649,13 @@ impl<E: Env> Writer<E> {
             index_max: None,
             size,
         });
-        self.publish_size();
+        self.publish_segments();
         self.note(true).await
     }
 
-    fn publish_size(&self) {
-        let size = self.segments.iter().map(|segment| segment.size).sum();
-        self.size_bytes.store(size, Ordering::Relaxed);
+    fn publish_segments(&self) {
+        let mut published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
+        published.clone_from(&self.segments);
     }
 
     /// Removes the oldest segment if its entries are all purged. The removal is durable before the next one, so that no
@@ -662,7 +676,7 @@ impl<E: Env> Writer<E> {
                 .await
                 .map_err(|e| WalError::io("sync", FOLDER, &e))?;
         }
-        self.publish_size();
+        self.publish_segments();
         Ok(())
     }
 

@@ -93,7 +93,7 @@ pub enum Cut {
 pub struct Network {
     handlers: Mutex<BTreeMap<MemberId, PeerHandler<MemberEnv>>>,
     cuts: Mutex<BTreeMap<MemberId, Cut>>,
-    /// Members that report no more about themselves than the last version without users.
+    /// Members that report and understand no more than the last version without users.
     old: Mutex<BTreeSet<MemberId>>,
     calls: Mutex<Vec<Method>>,
     /// Number of times that each member was killed.
@@ -142,6 +142,9 @@ impl Transport for MemberEnv {
             said.slice(..said.len() - usize::from(is_old))
         };
         let body = said(&self.own, body);
+        if ["raft/append-piece", "kv/log-end"].contains(&method) && lock(&self.network.old).contains(&to) {
+            return Err(CallError::Refused(format!("there is no method {method:?}")));
+        }
         let deaths = || lock(&self.network.deaths).get(&to).copied();
         let deaths_before = deaths();
         if lock(&self.network.withheld).contains(&(method, to)) {
@@ -505,6 +508,11 @@ impl Group {
     /// Size of all files on a member's disk.
     pub fn disk_bytes(&self, place: usize) -> usize {
         self.envs[place].disk.size_bytes()
+    }
+
+    /// Returns a member's disk.
+    pub fn disk(&self, place: usize) -> &MemoryDisk {
+        &self.envs[place].disk
     }
 
     /// Fills a member's disk, so that no file can be created, or frees it again.

@@ -34,6 +34,10 @@ pub struct MemoryDisk {
     pub broken: Arc<AtomicBool>,
     /// Makes the creation of files fail.
     pub full: Arc<AtomicBool>,
+    /// The size of the disk, or 0 for an unknown one. It is only reported, not enforced.
+    pub capacity: Arc<AtomicUsize>,
+    /// Number of reads of files.
+    pub reads: Arc<AtomicUsize>,
     /// Number of files that may still be removed, if limited; the next removal waits.
     pub removals: Arc<OnceLock<Semaphore>>,
 }
@@ -157,10 +161,16 @@ impl Disk for MemoryDisk {
         self.folder_syncs.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
+
+    fn available_bytes(&self, _folder: &str) -> Option<u64> {
+        let capacity = self.capacity.load(Ordering::SeqCst);
+        (capacity > 0).then(|| capacity.saturating_sub(self.size_bytes()) as u64)
+    }
 }
 
 impl DiskFile for Handle {
     async fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+        self.disk.reads.fetch_add(1, Ordering::SeqCst);
         let written = lock(&self.file.written);
         let from = usize::try_from(offset).expect("small").min(written.len());
         let to = from.saturating_add(length).min(written.len());

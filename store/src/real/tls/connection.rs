@@ -5,29 +5,26 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::name::common_name;
 use crate::api::CertificateName;
+use crate::real::listener::Socket;
 
 /// An accepted connection.
 pub enum Connection {
     /// A connection without encryption.
-    Plain(TcpStream),
+    Plain(Socket),
     /// A TLS connection after its handshake.
-    Secure(Box<TlsStream<TcpStream>>),
+    Secure(Box<TlsStream<Socket>>),
 }
 
 impl Connection {
     /// Waits for the next byte, and returns it without consuming it. Returns `None` at the end of the stream.
     pub async fn peek(&mut self) -> io::Result<Option<u8>> {
         match self {
-            Self::Plain(stream) => {
-                let mut byte = [0];
-                Ok((stream.peek(&mut byte).await? > 0).then_some(byte[0]))
-            }
+            Self::Plain(socket) => socket.peek().await,
             Self::Secure(stream) => Ok(stream.fill_buf().await?.first().copied()),
         }
     }

@@ -11,13 +11,13 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use futures_util::{Stream, stream};
 use rustls::InvalidMessage;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::refusal::RejectionLog;
 use super::{Acceptor, Connection, Side, address};
+use crate::real::listener::{Listener, Socket};
 
 /// Maximum time of a handshake: more than one across the world takes.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -28,22 +28,19 @@ const HANDSHAKES_MAX: usize = 1024;
 /// The response to clients that do not use TLS.
 const NO_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// Pause after an error of the system, such as too many open files.
-const PAUSE: Duration = Duration::from_millis(200);
-
 /// Returns the connections of a listener, with TLS if there is an acceptor.
-pub fn incoming(
-    listener: TcpListener,
+pub(in crate::real) fn incoming(
+    listener: Listener,
     side: Side,
     acceptor: Option<Acceptor>,
 ) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
     let refusals = RejectionLog::new(side);
     let state = (listener, acceptor, refusals, FuturesUnordered::new());
-    stream::unfold(state, |(listener, acceptor, refusals, mut handshakes)| async move {
+    stream::unfold(state, |(mut listener, acceptor, refusals, mut handshakes)| async move {
         loop {
             let has_room = handshakes.len() < HANDSHAKES_MAX;
-            let accepted = tokio::select! {
-                accepted = accept(&listener), if has_room => accepted,
+            let socket = tokio::select! {
+                socket = listener.accept(), if has_room => socket,
                 Some(finished) = handshakes.next(), if !handshakes.is_empty() => {
                     match finished {
                         (_, Ok(connection)) => return Some((Ok(connection), (listener, acceptor, refusals, handshakes))),
@@ -52,39 +49,22 @@ pub fn incoming(
                     continue;
                 }
             };
-            let (tcp, from) = accepted;
             match &acceptor {
-                None => return Some((Ok(Connection::Plain(tcp)), (listener, acceptor, refusals, handshakes))),
-                Some(acceptor) => handshakes.push(handshake_with_timeout(acceptor.clone(), tcp, from)),
+                None => {
+                    return Some((
+                        Ok(Connection::Plain(socket)),
+                        (listener, acceptor, refusals, handshakes),
+                    ));
+                }
+                Some(acceptor) => handshakes.push(handshake_with_timeout(acceptor.clone(), socket)),
             }
         }
     })
 }
 
-/// Accepts the next connection, despite temporary errors of the system.
-async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
-    loop {
-        match listener.accept().await {
-            Ok((tcp, from)) => {
-                // Without this option answers are delayed. It can fail only if the client is gone.
-                let _ = tcp.set_nodelay(true);
-                return (tcp, from);
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                tracing::error!("cannot accept a connection: {error}");
-                sleep(PAUSE).await;
-            }
-        }
-    }
-}
-
-async fn handshake_with_timeout(
-    acceptor: Acceptor,
-    tcp: TcpStream,
-    from: SocketAddr,
-) -> (SocketAddr, io::Result<Connection>) {
-    let connection = match timeout(HANDSHAKE_MAX, handshake(&acceptor, tcp, from)).await {
+async fn handshake_with_timeout(acceptor: Acceptor, socket: Socket) -> (SocketAddr, io::Result<Connection>) {
+    let from = socket.from;
+    let connection = match timeout(HANDSHAKE_MAX, handshake(&acceptor, socket)).await {
         Ok(Ok(stream)) => Ok(Connection::Secure(Box::new(stream))),
         Ok(Err(error)) => Err(error),
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
@@ -94,16 +74,15 @@ async fn handshake_with_timeout(
 
 /// Performs the handshake. A connection that begins with a letter is HTTP, and gets a response in HTTP, as from a
 /// server in Go.
-async fn handshake(acceptor: &Acceptor, mut tcp: TcpStream, from: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
-    let mut first = [0];
-    tcp.peek(&mut first).await?;
-    if first[0].is_ascii_uppercase() {
-        tcp.write_all(NO_TLS).await?;
+async fn handshake(acceptor: &Acceptor, mut socket: Socket) -> io::Result<TlsStream<Socket>> {
+    let from = socket.from;
+    if socket.peek().await?.is_some_and(|first| first.is_ascii_uppercase()) {
+        socket.write_all(NO_TLS).await?;
         return Err(io::Error::other(rustls::Error::InvalidMessage(
             InvalidMessage::InvalidContentType,
         )));
     }
-    let stream = TlsAcceptor::from(acceptor.config()).accept(tcp).await?;
+    let stream = TlsAcceptor::from(acceptor.config()).accept(socket).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     acceptor.limits.admit(shown).map_err(io::Error::other)?;
     if let Some(certificate) = shown.filter(|_| acceptor.checks_address) {

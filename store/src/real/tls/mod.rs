@@ -32,7 +32,7 @@ use trusted::OrTrusted;
 pub use connection::Connection;
 pub use dial::TlsDialer;
 pub use files::TlsError;
-pub use incoming::incoming;
+pub(super) use incoming::incoming;
 pub use limits::{TlsLimits, TlsPolicy};
 
 /// The certificates of one side; the fields have the meaning of etcd's flags, which have the prefix `peer-` between

@@ -99,8 +99,10 @@ async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("https://{}", listener.local_addr().expect("an address"));
     let serve = async {
-        let (tcp, _) = listener.accept().await.expect("a connection");
-        let mut stream = tokio_rustls::TlsAcceptor::from(acceptor.config()).accept(tcp).await?;
+        let socket = crate::real::listener::Listener::unlimited(listener).accept().await;
+        let mut stream = tokio_rustls::TlsAcceptor::from(acceptor.config())
+            .accept(socket)
+            .await?;
         stream.write_all(b"x").await?;
         stream.flush().await?;
         std::io::Result::Ok(Connection::Secure(Box::new(stream)).connect_info())

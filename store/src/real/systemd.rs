@@ -1,0 +1,22 @@
+//! The readiness notification of a systemd service with `Type=notify`.
+//!
+//! The `sd-notify` crate does not support the abstract addresses that the protocol allows.
+//!
+//! Source: sd_notify(3).
+
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+/// Sends `READY=1` to `$NOTIFY_SOCKET`, if that is set.
+pub(super) fn notify_ready() -> io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
+        return Ok(());
+    };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&name)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
+}
