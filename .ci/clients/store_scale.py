@@ -25,6 +25,7 @@ KEYS = int(os.environ.get("KEYS", "1000000"))
 MEGABYTES = int(os.environ.get("MEGABYTES", "2000"))
 PUTS = int(os.environ.get("PUTS", "20000"))
 WATCHES = int(os.environ.get("WATCHES", "5000"))
+VALUES = int(os.environ.get("VALUES", "300000"))
 TIMEOUT = 300
 MEGABYTE = 1_000_000
 
@@ -309,8 +310,32 @@ def watches() -> bool:
     return ratios[OURS] <= 1.25
 
 
+def memory() -> bool:
+    print(f"Resident MiB after loading {VALUES} values of 1 KiB in transactions of 100, and after overwriting them twice")
+    value = os.urandom(1024)
+
+    def transactions() -> Iterator[bytes]:
+        for first in range(0, VALUES, 100):
+            yield b"".join(field(2, field(2, put(b"/key/%09d" % key, value))) for key in range(first, first + 100))
+
+    loaded = {}
+    for name, command in systems().items():
+        with cluster(command, 1) as (member,):
+            member.client.call_all(TXN, transactions(), 1)
+            loaded[name] = member.memory_bytes() >> 20
+            in_use = decode(member.client.call(STATUS))[9] >> 20
+            for _ in range(2):
+                member.client.call_all(TXN, transactions(), 1)
+                member.client.call("KV/Compact", member.client.compaction(physical=True))
+            print(f"{name:10}{loaded[name]:8}{member.memory_bytes() >> 20:8}    dbSizeInUse after loading: {in_use}")
+    if ETCD in loaded and loaded[OURS] > 0.8 * loaded[ETCD]:
+        print("MISSED  more than 0.8 of etcd's memory")
+        return False
+    return True
+
+
 def main() -> int:
-    parts: dict[str, Callable[[], bool]] = {"large": large, "overwrites": overwrites, "watches": watches}
+    parts: dict[str, Callable[[], bool]] = {part.__name__: part for part in (large, overwrites, watches, memory)}
     names = sys.argv[1:] or list(parts)
     if unknown := [name for name in names if name not in parts]:
         print(f"unknown part {unknown[0]!r}; the parts are {', '.join(parts)}", file=sys.stderr)

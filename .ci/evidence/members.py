@@ -107,7 +107,10 @@ def encoded(text: str) -> str:
 
 
 class Members:
-    """Three members at NETWORK.1 to NETWORK.3. `flags` returns the additional flags of a member."""
+    """Three members at NETWORK.1 to NETWORK.3. `flags` returns the additional flags of a member.
+
+    They reach each other at port 2380. With another `peer_port`, they listen there, and need a relay in between.
+    """
 
     def __init__(
         self,
@@ -116,8 +119,10 @@ class Members:
         flags: Callable[[int], list[str]],
         scheme: str = "http",
         binary: Path = TRIBUNAL,
+        peer_port: int = 2380,
     ) -> None:
         self.scratch, self.flags, self.scheme = scratch, flags, scheme
+        self.peer_port = peer_port
         self.hosts = {number: f"{network}.{number}" for number in (1, 2, 3)}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         for number in self.hosts:
@@ -132,7 +137,7 @@ class Members:
             f"--data-dir=n{number}",
             f"--listen-client-urls={url}:2379",
             f"--advertise-client-urls={url}:2379",
-            f"--listen-peer-urls={url}:2380",
+            f"--listen-peer-urls={url}:{self.peer_port}",
             f"--initial-advertise-peer-urls={url}:2380",
             f"--initial-cluster={cluster}",
             f"--listen-metrics-urls=http://{self.hosts[number]}:2381",
