@@ -283,6 +283,26 @@ fn call_that_the_disk_rejects_is_not_blamed_on_the_store() {
 }
 
 #[test]
+fn live_run_names_the_call_that_the_disk_rejects() {
+    let Some(directory) = stores() else { return };
+    assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);
+    let path = directory.path().join("toy/server.py");
+    let server = fs::read_to_string(&path).expect("read");
+    let sync = "        os.fsync(log)\n";
+    assert!(server.contains(sync));
+
+    // It is the file system that decides whether this store crashes.
+    let needs_call = "        try:\n            os.open(data, os.O_WRONLY | os.O_TMPFILE)\n        \
+                      except OSError:\n            os._exit(7)\n";
+    for (code_after_sync, expected, words) in [(needs_call, 4, "O_TMPFILE"), ("        os._exit(7)\n", 1, "exited")] {
+        fs::write(&path, server.replace(sync, &format!("{sync}{code_after_sync}"))).expect("written");
+        let line = "run --system toy/store.toml --disk volatile --nemesis none --fail-fast";
+        let (code, output) = tribunal(&directory, line);
+        assert!(code == expected && output.contains(words), "{code}: {output}");
+    }
+}
+
+#[test]
 fn server_toy_passes_until_large_values_are_not_synced() {
     let Some(directory) = stores() else { return };
     assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);

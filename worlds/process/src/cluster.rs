@@ -397,6 +397,12 @@ impl Cluster {
         self.target.unexpected_exits()
     }
 
+    /// Describes the first exit that followed a call which the simulated disk lacks. It is not the system's fault.
+    #[doc(hidden)]
+    pub fn exit_caused_by_disk(&self) -> Option<String> {
+        self.target.supervisor.reap().exit_caused_by_disk.clone()
+    }
+
     /// Returns the first failure of Tribunal's own parts, such as a broken SSH connection or a disk server that has
     /// died. It says nothing about the system, and the run cannot continue.
     pub fn lost_host(&self) -> Option<String> {

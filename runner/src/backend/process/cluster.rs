@@ -71,6 +71,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         None => return (seen, Measurements::default()),
     };
     seen.started = true;
+    run.announce_setup();
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     let measured = Measurements {
@@ -88,6 +89,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     }
     seen.troubles = cluster.troubles().all();
     seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
+    seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
     if let Err(error) = cluster.shutdown().await {
         let error = format!("the cluster did not shut down cleanly: {error}");
         seen.harness_errors.push(error);
@@ -109,6 +111,9 @@ async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl 
         if let Some(output) = within(SAMPLE_INTERVAL, future.as_mut()).await {
             sample();
             return output;
+        }
+        if cluster.and_then(Cluster::exit_caused_by_disk).is_some() {
+            run.stop.store(true, Ordering::SeqCst);
         }
         if let Some(cluster) = cluster.filter(|_| run.spec.checks.stops_at_crash)
             && let Some(exit) = cluster.unexpected_exits().first()

@@ -239,14 +239,20 @@ impl Monitor {
 
     /// Returns an error if the start cannot succeed any more: a node has exited, or one of its commands cannot work.
     pub(super) fn check_startup(&self) -> Result<(), WorldError> {
-        let exited = self.supervisor.reap().nodes().find_map(|node| match node.lifecycle {
+        let table = self.supervisor.reap();
+        let exited = table.nodes().find_map(|node| match node.lifecycle {
             Lifecycle::Down { status, .. } => Some(FatalError {
                 node: node.id,
-                reason: status.to_string(),
+                reason: match &table.exit_caused_by_disk {
+                    Some(cause) => format!("{status}; {cause}"),
+                    None => status.to_string(),
+                },
                 log: self.supervisor.layout.log(node.id),
             }),
             _ => None,
         });
+        drop(table);
+
         let fatal = exited.or_else(|| self.probes.commands.fatal.get().cloned());
         fatal.map_or(Ok(()), |fatal| Err(fatal.into()))
     }

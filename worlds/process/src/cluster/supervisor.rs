@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use tribunal_disk::monotonic_ns;
 use tribunal_history::evidence::MAGIC;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
 use tribunal_world::recorder::ClusterRecorder;
@@ -39,6 +40,10 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(8);
 /// Number of bytes at the end of a log in which the cause of a crash is searched. Go prints every goroutine after it.
 const CAUSE_BYTES_MAX: u64 = 256 << 10;
 
+/// Time after the disk first rejects a call within which an exit is put down to that. A node that only probes for the
+/// call keeps running.
+const REJECTION_WINDOW: Duration = Duration::from_secs(2);
+
 /// The owner of the nodes' processes.
 pub(super) struct Supervisor {
     pub(super) layout: Arc<Layout>,
@@ -55,6 +60,8 @@ pub(super) struct Supervisor {
 pub(super) struct NodeTable {
     nodes: BTreeMap<NodeId, Node>,
     exits: Vec<UnexpectedExit>,
+    /// Describes the first of those exits that the simulated disk has caused.
+    pub(super) exit_caused_by_disk: Option<String>,
     /// The node that was restarted last, if any.
     pub(super) restarted: Option<NodeId>,
     /// True while a trigger waits for the nemesis, which then does not wait for restarted nodes.
@@ -143,8 +150,26 @@ impl Supervisor {
             .values_mut()
             .filter_map(|node| self.reap_node(node, is_closed))
             .collect();
+        if table.exit_caused_by_disk.is_none() {
+            table.exit_caused_by_disk = exits.iter().find_map(|exit| self.blame_disk(exit.node));
+        }
         table.exits.extend(exits);
         table
+    }
+
+    /// Describes the call that the disk has just rejected, if a node has exited right after one.
+    fn blame_disk(&self, node: NodeId) -> Option<String> {
+        let calls = self.layout.disk_control(node).rejected_calls();
+        let calls = calls.inspect_err(|error| {
+            self.harness
+                .report(format_args!("cannot read the disk of {node}: {error}"))
+        });
+        let is_recent = |time_ns| Duration::from_nanos(monotonic_ns().saturating_sub(time_ns)) < REJECTION_WINDOW;
+        let (call, _) = calls.ok()?.into_iter().find(|(_, time_ns)| is_recent(*time_ns))?;
+        Some(format!(
+            "{node} exited right after it used {call}, which the simulated disk does not support; configure the store \
+             to do without, or use --disk real without disk faults and file triggers"
+        ))
     }
 
     /// Records the exit of a node whose process has ended, and returns the exit if it was a crash.
