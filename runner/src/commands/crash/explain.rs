@@ -46,6 +46,7 @@ pub(super) fn explanation(failed: &FailedState) -> String {
     };
     sentences.push(crash_sentence(subject, state));
     sentences.push(missing_sync(state));
+    sentences.extend(restart_in_between(state));
     sentences.extend(split_write(state));
     if !state.loss.is_empty()
         && recording
@@ -122,6 +123,21 @@ fn missing_sync(state: &CrashState) -> String {
         }
         None => "That lost no unsynced change, so a plain kill would do the same.".to_owned(),
     }
+}
+
+/// A node that was killed right before a sync looks as if it never meant to sync.
+fn restart_in_between(state: &CrashState) -> Option<String> {
+    let recording = &state.recording;
+    let (node, model, loss) = state.disks().into_iter().find(|(.., loss)| !loss.is_empty())?;
+    let (before, _) = recording.split_at(node, state.position);
+    let age = model.operations() - 1 - model.unsynced().first_lost_operation(&loss)?;
+    let lost_ns = recording.operation(*before.iter().nth_back(age)?).time_ns();
+
+    let since_then = lost_ns..recording.time_ns(state.position);
+    let mut restarts = recording.tour.restarts.iter();
+    restarts
+        .any(|(time_ns, restarted)| *restarted == node && since_then.contains(time_ns))
+        .then(|| format!("In between, the tour had killed and restarted {node}, which then saw the unsynced change."))
 }
 
 fn next_operation(state: &CrashState) -> Option<&FileOperation> {

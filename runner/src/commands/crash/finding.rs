@@ -171,6 +171,28 @@ impl CrashFinding {
         self.symptom.is_like(symptom) && self.conditions.is_subset(conditions)
     }
 
+    /// Returns true if the store has printed the same message after the same losses. When the crash came is then no reason
+    /// to list both findings.
+    pub fn is_same_cause(&self, other: &Self) -> bool {
+        let mut differences = self.conditions.symmetric_difference(&other.conditions);
+        self.symptom.is_like(&other.symptom)
+            && !self.symptom.signature.is_empty()
+            && differences.all(|one| matches!(one, Condition::SecondCrash | Condition::NoResponse))
+    }
+
+    /// Combines two findings of one cause. The more serious one remains as the example.
+    pub fn merge(self, other: Self) -> Self {
+        let (mut kept, dropped) = if other.rank() < self.rank() {
+            (other, self)
+        } else {
+            (self, other)
+        };
+        kept.states += dropped.states;
+        kept.conditions
+            .retain(|condition| dropped.conditions.contains(condition));
+        kept
+    }
+
     /// Returns a key that sorts the most serious finding first, and among those one that can be started again.
     pub fn rank(&self) -> impl Ord + use<> {
         use Condition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
@@ -185,4 +207,32 @@ fn with_short_lists(sentence: &str) -> String {
     list.expect("a valid pattern")
         .replace_all(sentence, "[$1… $2]")
         .into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(message: &str, conditions: &[Condition]) -> CrashFinding {
+        let symptom = Symptom::with_message("the node exits", message);
+        CrashFinding {
+            conditions: conditions.iter().cloned().collect(),
+            ..CrashFinding::new(symptom, "after a crash", &format!("{conditions:?}"), "", Vec::new())
+        }
+    }
+
+    #[test]
+    fn same_message_and_losses_are_one_cause_whenever_the_crash_came() {
+        let early = finding("the log is empty", &[Condition::NoResponse]);
+        let second = finding("the log is empty", &[Condition::SecondCrash]);
+        assert!(!early.is_same_cause(&finding("bad checksum", &[Condition::SecondCrash])));
+        assert!(!early.is_same_cause(&finding("the log is empty", &[Condition::Loses("write log".into())])));
+        assert!(!finding("", &[Condition::NoResponse]).is_same_cause(&finding("", &[Condition::SecondCrash])));
+        assert!(early.is_same_cause(&second));
+
+        let merged = early.merge(second);
+        assert!(merged.headline.contains("SecondCrash"), "{}", merged.headline);
+        assert_eq!(merged.states, 2);
+        assert!(merged.explains(&merged.symptom, &[Condition::NoResponse].into()));
+    }
 }

@@ -9,6 +9,9 @@
 //! - **The neighbors of rare operations**, in a tour. A snapshot is installed once among thousands of appends, and the
 //!   dangerous window is often a few ordinary operations later.
 //! - **The same within the least tried step**, since a mistake in the protocol needs no unusual file.
+//!
+//! In a tour, all but the first prefer the node that the step is about. Its peers perform the same operations when they
+//! restart, but they have nothing to catch up on.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +29,6 @@ use super::SharedSearch;
 use super::plan::{CrashPlan, Roles};
 use super::recording::{CrashKind, Recording};
 use super::recover::RestartOrder;
-use super::tour::TourStep;
 use crate::support::threads::lock;
 
 /// Number of states of a class that wait in a queue. If there are more, they are sampled.
@@ -38,6 +40,9 @@ const TOUR_POSITIONS_MAX: usize = 8;
 
 /// Number of a node's operations before a crash that count as its neighbors.
 const NEIGHBORS: usize = 4;
+
+/// The factor by which a crash aimed at another node than that of the step is less urgent.
+const BYSTANDER_COST: u64 = 16;
 
 /// Number of counters from which on those that no queue uses are forgotten.
 const COUNTERS_MAX: usize = 200_000;
@@ -88,6 +93,7 @@ struct StateClass {
     step_tries: Counter,
     /// How often the rarest operation near the crash occurs in the recording.
     rarity: u64,
+    is_bystander: bool,
     complexity: u8,
     /// The loss of one of its states.
     loses: LossPattern,
@@ -100,7 +106,8 @@ impl StateClass {
     /// Returns a key that is low for simple losses near rare operations that have seldom been tried.
     fn cost(&self) -> (u64, u32) {
         let tries = (self.tries.get() + 1).pow(2) * (self.pair_tries.get() + 1);
-        ((tries * self.rarity) << (2 * self.complexity), self.lot)
+        let role = if self.is_bystander { BYSTANDER_COST } else { 1 };
+        ((tries * self.rarity * role) << (2 * self.complexity), self.lot)
     }
 }
 
@@ -108,6 +115,8 @@ impl StateClass {
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Surroundings {
     step: String,
+    /// True in a tour, unless the step is about the node.
+    is_bystander: bool,
     /// The kinds of the node's operations before and after the crash.
     pair: String,
     /// In a tour, the rarest kind among its neighbors, and how often that occurs.
@@ -143,8 +152,8 @@ impl StateQueue {
             let orders = roles.restart_orders(node).into_iter().enumerate();
             for ((pattern, name), (quorum, order)) in patterns.into_iter().cartesian_product(orders) {
                 let key = format!(
-                    "{context} {} {} {} {name} {quorum}",
-                    around.step, around.pair, around.rarest
+                    "{context} {} {} {} {} {name} {quorum}",
+                    around.step, around.is_bystander, around.pair, around.rarest
                 );
                 let class = self.classes.entry(key).or_insert_with_key(|key| StateClass {
                     tries: counter(key),
@@ -152,6 +161,7 @@ impl StateQueue {
                     pair_tries: counter(&around.pair),
                     step_tries: counter(&around.step),
                     rarity: around.rarity,
+                    is_bystander: around.is_bystander,
                     complexity: complexity(&pattern),
                     loses: pattern.clone(),
                     lot: rng.random(),
@@ -290,7 +300,7 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
             .get(position.saturating_sub(1))
             .map_or(NodeId(1), |(node, _)| *node);
         let (before, after) = recording.split_at(node, position);
-        let step = recording.step_at(position).map(TourStep::name).unwrap_or_default();
+        let visit = recording.visit_at(position);
         let last = before.last().map_or("start", |index| &kinds[*index]);
         let next = after.first().map_or("end", |index| &kinds[*index]);
 
@@ -303,7 +313,8 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
         let rarest = neighbors.min_by_key(|kind| frequencies[kind]).filter(|_| is_tour);
         let around = Surroundings {
             pair: format!("{last}, {next}"),
-            step,
+            step: visit.map(|visit| visit.step.name()).unwrap_or_default(),
+            is_bystander: is_tour && visit.is_none_or(|visit| visit.node != Some(node)),
             rarest: rarest.cloned().unwrap_or_default(),
             rarity: rarest.map_or(1, |kind| frequencies[kind] as u64),
         };

@@ -17,7 +17,7 @@ use super::execute::Execution;
 use super::history::ClientStep;
 use super::nodes::ClusterFiles;
 use super::recover::{Recovery, RestartOrder};
-use super::tour::{TourLog, TourStep};
+use super::tour::{TourLog, TourStep, Visit};
 
 /// Number of models that a recording keeps of each disk, so that the one at any position takes few operations to rebuild.
 const CHECKPOINTS_MAX: usize = 64;
@@ -228,9 +228,9 @@ impl Recording {
     }
 
     /// Returns the step of the tour in which the operation before a position happened.
-    pub fn step_at(&self, position: usize) -> Option<&TourStep> {
+    pub fn visit_at(&self, position: usize) -> Option<&Visit> {
         let time_ns = self.operation(position.checked_sub(1)?).time_ns();
-        Some(&self.tour.visit_at(time_ns)?.step)
+        self.tour.visit_at(time_ns)
     }
 
     /// Returns an estimate of the memory that it takes, in bytes.
@@ -323,7 +323,7 @@ impl CrashState {
     pub fn tour_step(&self) -> Option<&TourStep> {
         match &self.recording.origin {
             Some(origin) => origin.tour_step(),
-            None => self.recording.step_at(self.position),
+            None => Some(&self.recording.visit_at(self.position)?.step),
         }
     }
 

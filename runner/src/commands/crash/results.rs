@@ -171,7 +171,7 @@ fn has_special_catch_up(recording: &Recording, tour: &TourLog, visit: &Visit) ->
     let usual: BTreeSet<String> = at_first.map(|(_, operation)| operation.kind()).collect();
     creations
         .filter(|(node, operation)| {
-            *node == visit.node && operation.time_ns() > *returned_ns && is_during(operation.time_ns())
+            Some(*node) == visit.node && operation.time_ns() > *returned_ns && is_during(operation.time_ns())
         })
         .any(|(_, operation)| !usual.contains(&operation.kind()))
 }

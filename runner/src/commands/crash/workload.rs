@@ -16,8 +16,6 @@ use super::tour;
 /// Number of failed operations in a row that end a sequence.
 const FAILURES_MAX: u32 = 4;
 
-const STARTS_PER_TOUR: u32 = 10;
-
 #[derive(Clone, Debug)]
 pub(super) struct WorkloadScript {
     pub seed: u64,
@@ -60,7 +58,7 @@ async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort
         Some(_) => session.patience,
         None => nodes.cluster.start_timeout(),
     };
-    let began = Instant::now();
+    let started_ns = monotonic_ns();
     nodes.start(&all)?;
     nodes.wait_until_ready(&all, limit).await?;
     session.execution.borrow_mut().was_ready = true;
@@ -74,11 +72,7 @@ async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort
 
     match script.shape {
         WorkloadShape::Sequence(operations) => run_sequence(session, client, script, operations).await,
-        WorkloadShape::Tour => {
-            // Most steps restart nodes, so a store that starts slowly needs longer for a tour that is worth recording.
-            let needed = (began.elapsed() * STARTS_PER_TOUR).min(session.executor.spec.time_limit / 4);
-            tour::run(session, client, script.seed, script.time.max(needed)).await
-        }
+        WorkloadShape::Tour => tour::run(session, client, script.seed, script.time, started_ns).await,
     }
 }
 

@@ -89,7 +89,14 @@ impl SearchWorker<'_> {
             None => return self.report_intermittent(failed).await,
         }
 
-        let deadline = Instant::now() + REDUCTION_TIME.max(self.slowest * 2);
+        // Once the time is over, only the first finding is worth the wait.
+        let is_late = self.shared.is_over() && !lock(&self.shared.results).findings.is_empty();
+        let time = if is_late {
+            Duration::ZERO
+        } else {
+            REDUCTION_TIME.max(self.slowest * 2)
+        };
+        let deadline = Instant::now() + time;
         failed = self.narrow_to_one_node(failed, deadline).await?;
 
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
@@ -236,19 +243,19 @@ impl SearchWorker<'_> {
     }
 
     /// Adds a finding, unless another worker has added one for its cause in the meantime.
-    pub(super) fn add_finding(&self, mut finding: CrashFinding) {
+    pub(super) fn add_finding(&self, finding: CrashFinding) {
         let mut results = lock(&self.shared.results);
         if !self.count_if_known(&mut results, &finding.symptom, &finding.conditions, finding.states) {
-            let replaced = results
-                .findings
-                .extract_if(.., |old| finding.explains(&old.symptom, &old.conditions));
-            let states: u64 = replaced.map(|old| old.states).sum();
-            if states == 0 {
+            let is_replaced =
+                |old: &mut CrashFinding| finding.explains(&old.symptom, &old.conditions) || finding.is_same_cause(old);
+            let replaced: Vec<_> = results.findings.extract_if(.., is_replaced).collect();
+            if replaced.is_empty() {
                 results.news.push(finding.headline.clone());
             }
             results.failed += finding.states;
-            finding.states += states;
-            results.findings.push(finding);
+            results
+                .findings
+                .push(replaced.into_iter().fold(finding, CrashFinding::merge));
         }
         self.shared
             .stop

@@ -37,19 +37,24 @@ const STALL_MAX: Duration = Duration::from_secs(35);
 /// The same wait once the store has turned out to need all of its nodes.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
+/// Most steps restart nodes, so a tour may take this multiple of the time that the store needed to serve.
+const STARTS_PER_TOUR: u32 = 10;
+
 /// The course of one tour.
 #[derive(Default)]
 pub(super) struct TourLog {
     pub visits: Vec<Visit>,
     /// What the tour has done to the nodes, and when.
     pub actions: Vec<(u64, String)>,
+    /// The times at which it has restarted each node.
+    pub restarts: Vec<(u64, NodeId)>,
 }
 
 /// One step of one tour.
 pub(super) struct Visit {
     pub step: TourStep,
-    /// The node that falls behind, or gets the command.
-    pub node: NodeId,
+    /// The node that falls behind, or gets the command. Steady writes have none.
+    pub node: Option<NodeId>,
     pub began_ns: u64,
     /// `None` until the step has ended. An error says why it had no effect.
     pub effect: Option<Result<(), Miss>>,
@@ -75,12 +80,13 @@ pub(super) struct StepCoverage {
     pub states_tried: u64,
 }
 
-/// Runs a tour. `first_client` has performed the workload's setup.
+/// Runs a tour on nodes that were started at `started_ns`. `first_client` has performed the workload's setup.
 pub(super) async fn run<'a>(
     session: &'a Session<'a>,
     first_client: CrashClient<'a>,
     seed: u64,
     time: Duration,
+    started_ns: u64,
 ) -> Result<(), Abort> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let load = Load::default();
@@ -107,7 +113,7 @@ pub(super) async fn run<'a>(
         rng,
     };
     tokio::select! {
-        ended = tour.visit_steps() => ended,
+        ended = tour.visit_steps(started_ns) => ended,
         _ = clients => Ok(()),
     }
 }
@@ -123,7 +129,7 @@ struct Tour<'a> {
 }
 
 impl Tour<'_> {
-    async fn visit_steps(&mut self) -> Result<(), Abort> {
+    async fn visit_steps(&mut self, started_ns: u64) -> Result<(), Abort> {
         let began = Instant::now();
         let shared = self.session.executor.shared;
         let mut steps = self.steps();
@@ -135,6 +141,7 @@ impl Tour<'_> {
         if !self.visit(TourStep::Steady).await? {
             return Ok(());
         }
+        self.extend_for_slow_start(started_ns);
         if let Some(evidence) = self.outside_state().filter(|_| shared.plan.is_cluster) {
             self.session.execution.borrow_mut().outside_state = Some(evidence);
             return Ok(());
@@ -149,6 +156,15 @@ impl Tour<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A node may accept connections long before the cluster has a leader, so only a response shows what a start costs.
+    fn extend_for_slow_start(&mut self, started_ns: u64) {
+        let steps = lock(&self.session.steps.0);
+        if let Some(first) = steps.iter().find(|step| step.is_ok()) {
+            let needed = Duration::from_nanos(first.completed_ns - started_ns) * STARTS_PER_TOUR;
+            self.time = self.time.max(needed.min(self.session.executor.spec.time_limit / 4));
+        }
     }
 
     /// Removes the step that has been begun least often, so that short tours complement each other.
@@ -167,7 +183,7 @@ impl Tour<'_> {
         let cast = self.cast().await;
         self.session.execution.borrow_mut().tour.visits.push(Visit {
             step: step.clone(),
-            node: cast.late,
+            node: self.subject(&step, &cast),
             began_ns: monotonic_ns(),
             effect: None,
         });
@@ -289,6 +305,8 @@ impl Tour<'_> {
         if !nodes.is_empty() {
             self.note(format!("the tour restarts {}", listed(nodes)));
         }
+        let restarts = nodes.iter().map(|node| (monotonic_ns(), *node));
+        self.session.execution.borrow_mut().tour.restarts.extend(restarts);
         Ok(self.session.nodes.start(nodes)?)
     }
 

@@ -70,7 +70,7 @@ pub(super) struct Cast {
     leader: NodeId,
     knows_leader: bool,
     /// The follower that falls behind; on a single node, that node.
-    pub late: NodeId,
+    late: NodeId,
     /// All replicas but the late one, with the leader last.
     peers: Vec<NodeId>,
 }
@@ -137,6 +137,24 @@ impl Tour<'_> {
             late: replicas[0],
             peers: replicas[1..].to_vec(),
         }
+    }
+
+    /// Returns the node that a step is about.
+    pub(super) fn subject(&self, step: &TourStep, cast: &Cast) -> Option<NodeId> {
+        match step {
+            TourStep::Steady => None,
+            TourStep::DeposedLeader => Some(cast.leader),
+            TourStep::Maintenance { command, .. } if self.runs_on_leader(command) => Some(cast.leader),
+            _ => Some(cast.late),
+        }
+    }
+
+    fn runs_on_leader(&self, command: &Fault) -> bool {
+        let registered = &self.session.executor.spec.nemesis.registered;
+        let definition = registered.get(fault_name(command)).ok();
+        definition
+            .filter(|_| command.kind() == FaultKind::Recorded)
+            .is_some_and(|fault| matches!(fault.target().select(self.roles.replicas[0]), Select::Leader { .. }))
     }
 
     /// Returns true if the system promises to survive this fault on this node.
@@ -290,13 +308,9 @@ impl Tour<'_> {
     /// Runs a maintenance command on the leader if it asks for that, and otherwise on `nodes`.
     async fn run_command(&mut self, cast: &Cast, command: &Fault, nodes: &[NodeId]) -> StepResult {
         let name = fault_name(command);
-        let definition = self.session.executor.spec.nemesis.registered.get(name).ok();
-        let target = definition
-            .filter(|_| command.kind() == FaultKind::Recorded)
-            .map(|fault| fault.target().select(cast.late));
-        let mut nodes = match target {
-            Some(Select::Leader { .. }) => vec![cast.leader],
-            _ => nodes.to_vec(),
+        let mut nodes = match self.runs_on_leader(command) {
+            true => vec![cast.leader],
+            false => nodes.to_vec(),
         };
         nodes.retain(|node| self.allows(command, *node, cast));
         if nodes.is_empty() {
