@@ -26,8 +26,8 @@ const RESTARTS_MAX: u32 = 3;
 /// Consecutive timeouts from which they are logged, each time that their number has doubled.
 const TIMEOUTS_LOGGED: u32 = 2;
 
-/// Bytes of a whole message for each shortest timeout: 5 Mbit/s with the default heartbeat interval.
-const WHOLE_BYTES_PER_TIMEOUT: usize = 256 << 10;
+/// Bytes of a whole message that get the timeout of one piece: 3.5 Mbit/s with the default heartbeat interval.
+const WHOLE_BYTES_PER_TIMEOUT: usize = 512 << 10;
 
 /// Bytes of a snapshot that the receiver can install in a second: syncing and decoding, on a slow disk.
 const INSTALL_BYTES_PER_SECOND: u64 = 10 << 20;
@@ -136,7 +136,10 @@ impl<E: Env> Channel<E> {
     async fn append_whole(&mut self, body: Bytes) -> Result<Bytes, CallError> {
         let factor = self.whole_timeout_factor.unwrap_or(1);
         let units = u32::try_from(body.len().div_ceil(WHOLE_BYTES_PER_TIMEOUT)).unwrap_or(u32::MAX);
-        let within = self.pace.timeout().saturating_mul(units.saturating_mul(factor));
+        let within = self
+            .pace
+            .timeout(body.len())
+            .saturating_mul(units.saturating_mul(factor));
 
         let response = self.call(wire::APPEND, body, within).await;
         self.whole_timeout_factor = match response {
@@ -235,7 +238,7 @@ impl<E: Env> Channel<E> {
     /// Makes a call with a payload of `bytes`, and adapts the pace to its outcome.
     async fn paced_call(&mut self, method: Method, bytes: usize, body: Bytes) -> Result<Bytes, CallError> {
         let began = self.now();
-        let response = self.call(method, body, self.pace.timeout()).await;
+        let response = self.call(method, body, self.pace.timeout(bytes)).await;
 
         let now = self.now();
         if response.is_ok() {

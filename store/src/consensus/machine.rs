@@ -695,10 +695,7 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             // Only a temporary file was affected, and the log still has every entry. openraft would stop after an
             // error, but it ignores a snapshot that is no newer than its last one.
             Err(error @ WalError::Io { .. }) => {
-                tracing::error!(
-                    "cannot save a snapshot, and keeps the log instead: {}",
-                    error.with_advice()
-                );
+                tracing::error!("cannot save a snapshot, so the log is kept: {}", error.with_advice());
                 self.machine.note_snapshot_error(&error);
                 return Ok(Snapshot {
                     meta: SnapshotMeta::default(),

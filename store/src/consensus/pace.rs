@@ -1,8 +1,11 @@
 //! Adapts the size and the timeout of calls to the speed of a link.
 //!
-//! Large messages are sent in pieces that take about two heartbeat intervals to transmit. Each response then proves
-//! progress, a timeout costs only one piece, and heartbeats never queue behind more than that. As in TCP's slow start,
-//! pieces begin small, double while they are fast, and begin small again after the link was idle.
+//! Large messages are sent in pieces that take a few heartbeat intervals to transmit. Each response then proves progress,
+//! a timeout costs only one piece, and heartbeats never queue behind more than that. As in TCP's slow start, pieces begin
+//! small, double while they are fast, and begin small again after the link was idle.
+//!
+//! Pieces shrink much more reluctantly than they grow. On a busy machine, a response is often late for reasons that have
+//! nothing to do with its size, and smaller pieces would only multiply those delays.
 
 use std::time::Duration;
 
@@ -14,6 +17,9 @@ const PIECE_BYTES_FIRST: usize = 16 << 10;
 
 /// The largest piece. A usual batch of entries fits into it, so a busy and fast link carries whole messages.
 const PIECE_BYTES_MAX: usize = 2 << 20;
+
+/// Election timeouts without a large call after which the measured speed is forgotten.
+const IDLE_ELECTIONS: u32 = 5;
 
 /// The measured speed of the link to one member.
 #[derive(Debug)]
@@ -42,20 +48,23 @@ impl Pace {
 
     /// Returns the size of the next piece.
     pub fn piece_bytes(&mut self, now: Duration) -> usize {
-        if now.saturating_sub(self.measured_at) > self.election {
+        if now.saturating_sub(self.measured_at) > IDLE_ELECTIONS * self.election {
             self.piece_bytes = self.piece_bytes.min(PIECE_BYTES_FIRST);
         }
         self.piece_bytes
     }
 
-    /// Returns the timeout of the next call.
-    pub fn timeout(&self) -> Duration {
-        self.timeout
+    /// Returns the timeout of a call of `bytes`. A large one gets more time, since it costs more to repeat.
+    pub fn timeout(&self, bytes: usize) -> Duration {
+        if 2 * bytes < PIECE_BYTES_FIRST {
+            return self.timeout;
+        }
+        self.timeout.max(3 * timeout_min(self.heartbeat))
     }
 
     /// Records the response to a call of `bytes`.
     pub fn responded(&mut self, bytes: usize, took: Duration, now: Duration) {
-        self.set_timeout(2 * took);
+        self.set_timeout(3 * took);
         if bytes <= PIECE_BYTES_MIN || took < self.latency {
             self.latency = took;
         }
@@ -64,16 +73,24 @@ impl Pace {
         if 2 * bytes < self.piece_bytes {
             return;
         }
-        let transmission = took.saturating_sub(self.latency).as_micros().max(1);
-        let fitting = bytes as u128 * (2 * self.heartbeat).as_micros() / transmission;
-        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
-        self.piece_bytes = fitting.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX.min(2 * self.piece_bytes));
         self.measured_at = now;
+
+        // A heartbeat that queues behind a piece must still return well within the election timeout.
+        let headroom = self.election.saturating_sub(self.latency);
+        let target = (headroom / 3).clamp(2 * self.heartbeat, 4 * self.heartbeat);
+        let transmission = took.saturating_sub(self.latency);
+        if transmission < target {
+            let fitting = bytes as u128 * target.as_micros() / transmission.as_micros().max(1);
+            let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+            self.piece_bytes = fitting.clamp(self.piece_bytes, PIECE_BYTES_MAX.min(2 * self.piece_bytes));
+        } else if transmission > target * 3 / 2 {
+            self.piece_bytes = (self.piece_bytes * 3 / 4).max(PIECE_BYTES_MIN);
+        }
     }
 
     /// Records that a call of `bytes` timed out.
     pub fn timed_out(&mut self, bytes: usize) {
-        self.set_timeout(2 * self.timeout);
+        self.set_timeout(2 * self.timeout(bytes));
 
         let smaller = (self.piece_bytes / 4).max(PIECE_BYTES_MIN);
         if bytes > smaller {
@@ -112,10 +129,10 @@ mod tests {
                 let bytes = pace.piece_bytes(now);
                 let transmission = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_second);
                 let took = Duration::from_millis(latency_ms) + transmission;
-                let is_late = took > pace.timeout();
+                let is_late = took > pace.timeout(bytes);
                 prop_assert!(call < 20 || !is_late && transmission < Duration::from_millis(750), "{pace:?}");
 
-                now += took.min(pace.timeout());
+                now += took.min(pace.timeout(bytes));
                 if is_late {
                     pace.timed_out(bytes);
                 } else {
@@ -123,6 +140,20 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn pieces_grow_despite_the_delays_of_a_busy_machine() {
+        let mut pace = default_pace();
+        let mut now = Duration::ZERO;
+        for took_ms in [400, 90, 250, 700, 300, 120].repeat(5) {
+            let bytes = pace.piece_bytes(now);
+            let took = Duration::from_millis(took_ms);
+            assert!(took < pace.timeout(bytes));
+            now += took;
+            pace.responded(bytes, took, now);
+        }
+        assert_eq!(pace.piece_bytes(now), PIECE_BYTES_MAX);
     }
 
     #[test]
@@ -134,17 +165,17 @@ mod tests {
             pace.responded(bytes, Duration::from_millis(1), now);
         }
         assert_eq!(pace.piece_bytes(now), PIECE_BYTES_MAX);
-        assert_eq!(pace.piece_bytes(2 * now), PIECE_BYTES_FIRST);
+        assert_eq!(pace.piece_bytes(3 * now), PIECE_BYTES_FIRST);
     }
 
     #[test]
     fn timeout_doubles_up_to_its_limit() {
         let mut pace = default_pace();
         for expected_ms in [400, 800, 1600, 2000, 2000] {
-            assert_eq!(pace.timeout().as_millis(), expected_ms);
+            assert_eq!(pace.timeout(100).as_millis(), expected_ms);
             pace.timed_out(100);
         }
         pace.responded(100, Duration::from_millis(1), Duration::ZERO);
-        assert_eq!(pace.timeout().as_millis(), 400);
+        assert_eq!(pace.timeout(100).as_millis(), 400);
     }
 }

@@ -8,8 +8,8 @@
 //!
 //! A connection that breaks, or that delivers no response for an election timeout while a call waits (because of a
 //! partition or a stopped process), is dropped and dialled again, so that a healed link is back within a fraction of a
-//! second. Calls that were sent on it keep waiting for their responses. Each connection is probed once per election
-//! timeout, so that a follower notices the loss of another one.
+//! second. Calls that were sent on it keep waiting for their responses. Each connection is probed
+//! regularly, so that a follower notices the loss of another one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -480,18 +480,14 @@ impl Peer {
 }
 
 impl Connection {
-    /// Exchanges a greeting on both connections at once.
-    async fn greet(&self, own: &LocalMember, member: MemberId) -> Result<(), String> {
-        let with_grpc = async {
+    /// Exchanges a greeting as a short call, or else with gRPC.
+    async fn greet(&self, own: &LocalMember, member: MemberId, calls: Option<&CallConnection>) -> Result<(), String> {
+        let Some(calls) = calls else {
             let response = self.client.clone().call(own.call(member, GREETING, Bytes::new())).await;
-            response.map_err(|status| status.message().to_owned())
+            return response.map(drop).map_err(|status| status.message().to_owned());
         };
-        let as_short_call = async {
-            let Some(calls) = &self.calls else { return Ok(()) };
-            let response = calls.call(own.message(member, GREETING, Bytes::new())).await;
-            response.flatten().map(drop).map_err(|error| error.to_string())
-        };
-        tokio::try_join!(with_grpc, as_short_call).map(drop)
+        let response = calls.call(own.message(member, GREETING, Bytes::new())).await;
+        response.flatten().map(drop).map_err(|error| error.to_string())
     }
 
     fn has_answered(&self) {
@@ -539,7 +535,8 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
         if let LinkState::Up(connection) = current {
             tokio::select! {
                 _ = link.changed() => {}
-                () = probe(&own, &peer, &connection) => {}
+                () = probe(&own, &peer, &connection, None) => {}
+                () = probe(&own, &peer, &connection, connection.calls.as_ref()), if connection.calls.is_some() => {}
             }
             continue;
         }
@@ -590,14 +587,18 @@ async fn connect_patiently(own: &LocalMember, peer: &Peer) {
     }
 }
 
-/// Measures the round-trip time once per election timeout. Drops the connection and returns when it is broken or
-/// silent.
-async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
+/// Measures the round-trip time of the connection for short calls, or else of the one for gRPC. Drops both and returns
+/// when it is broken or they are silent.
+///
+/// A greeting with gRPC may queue behind a large message. Short greetings are therefore independent of it, and so frequent
+/// that a member that responds is never silent for an election timeout.
+async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>, calls: Option<&CallConnection>) {
+    let pause = if calls.is_some() { own.silence } else { 2 * own.silence };
     loop {
         let began = Instant::now();
         // A slow member is not a lost one, so a probe waits much longer than a heartbeat does.
         let probe_timeout = 6 * own.silence;
-        match timeout(probe_timeout, connection.greet(own, peer.member)).await {
+        match timeout(probe_timeout, connection.greet(own, peer.member, calls)).await {
             Ok(Ok(())) => {
                 connection.has_answered();
                 connection.round_trip_us.store(micros_since(began), Ordering::Relaxed);
@@ -609,7 +610,7 @@ async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>) {
             }
             Err(_) => peer.metrics.round_trip.observe(began.elapsed().as_secs_f64()),
         }
-        tokio::time::sleep(2 * own.silence).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
