@@ -29,6 +29,8 @@ pub(super) struct Dialect {
     /// Statements about the missing table `{}`. Each one fails without an effect, with one of the `denials` if the
     /// user lacks a permission.
     pub permission_checks: &'static [&'static str],
+    /// True if settings can make a server reject writes at some levels only, as MySQL's `binlog_format` does.
+    pub has_level_dependent_writes: bool,
     /// An expression for the schema of a table whose name has none.
     pub current_schema: &'static str,
     /// A statement that makes all commits durable.
@@ -132,6 +134,8 @@ pub(super) struct Product {
     pub has_stale_primaries: bool,
     /// True if a known bug lets a savepoint make the replicas diverge.
     pub diverges_after_savepoints: bool,
+    /// A setting that forbids SERIALIZABLE, but not for temporary tables.
+    pub serializable_obstacle: Option<&'static str>,
 }
 
 impl Product {
@@ -145,6 +149,7 @@ impl Product {
             promises: [ReadUncommitted, ReadCommitted, ReadCommitted, Serializable],
             has_stale_primaries: false,
             diverges_after_savepoints: false,
+            serializable_obstacle: None,
         }
     }
 

@@ -223,6 +223,16 @@ impl SqlService {
                 "READ UNCOMMITTED promises nothing for the workload {workload}; use a stronger level, or `append`"
             )));
         }
+        if let Some(reason) = product
+            .serializable_obstacle
+            .filter(|_| self.level() == Isolation::Serializable)
+        {
+            let url = &admin.login.endpoint().url;
+            return Err(ClientError::UnsupportedLevel(format!(
+                "{url}: {reason} rejects writes at SERIALIZABLE; try another --isolation"
+            )));
+        }
+
         let step = format!("start a transaction at {}", self.level().sql());
         for sql in (self.dialect.begin)(self.level())
             .iter()
@@ -279,7 +289,7 @@ impl SqlService {
 
         features.retain(|feature| *feature != Feature::Savepoint);
         Ok(Some(format!(
-            "leaving out SAVEPOINT, after which the members of a multi-primary group can diverge and leave it; to test \
+            "leaving out SAVEPOINT, after which the members of a multi-primary group can diverge; to test \
              it on a disposable group, add the URL parameter {SAVEPOINTS}=on"
         )))
     }
@@ -477,10 +487,15 @@ impl Service for SqlService {
             let round_trip = admin.round_trip().await?;
             self.round_trip.get_or_init(|| round_trip);
 
-            self.tables.create(&mut admin, &self.tables.probe).await?;
-            let written = self.require_plain_write(&mut admin).await;
-            let dropped = self.tables.drop_all(&mut admin).await;
-            written.and(dropped).map(|()| product.name)
+            // A signal still kills the process at this point, which would leave an ordinary table. The setup repeats
+            // this with one.
+            if self.dialect.has_level_dependent_writes && self.tables.create_temporary_probe(&mut admin).await? {
+                self.require_plain_write(&mut admin).await?;
+                admin
+                    .run("drop a table", &format!("DROP TEMPORARY TABLE {}", self.tables.probe))
+                    .await?;
+            }
+            Ok(product.name)
         })
     }
 

@@ -119,8 +119,14 @@ impl Tables {
         Ok(has_index)
     }
 
+    /// Creates the table of the probe for this connection only. Returns false if the server does not allow that.
+    pub async fn create_temporary_probe(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
+        let sql = create_table(&self.probe, self.has_lists).replacen("TABLE", "TEMPORARY TABLE", 1);
+        admin.accepts(&[sql]).await
+    }
+
     /// Creates a table, and returns true if it has a secondary index.
-    pub async fn create(&self, admin: &mut Admin<'_>, table: &str) -> Result<bool, ClientError> {
+    async fn create(&self, admin: &mut Admin<'_>, table: &str) -> Result<bool, ClientError> {
         self.may_exist.store(true, Ordering::SeqCst);
         admin
             .run("create a table", &create_table(table, self.has_lists))

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -31,8 +32,19 @@ impl Wire for FailingWire {
     }
 }
 
-/// Returns whether the failure of an insert is definite, and the first word of the last statement.
-async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String) {
+/// Never responds to the statements that start with a word.
+struct HangingWire(&'static str);
+
+impl Wire for HangingWire {
+    fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
+        match sql.starts_with(self.0) {
+            true => Box::pin(std::future::pending()),
+            false => Box::pin(async { Ok(Rows::default()) }),
+        }
+    }
+}
+
+fn session(dialect: &'static Dialect, wire: impl Wire + 'static) -> Session {
     let plan = Plan {
         workload: "set".to_owned(),
         level: Isolation::Serializable,
@@ -43,14 +55,29 @@ async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String)
         reads_replicas: false,
         overlaps: OverlapCounter::default(),
     };
-    let mut session = Session::new(
+    Session::new(
         dialect,
         Arc::new(plan),
         Box::new(wire),
         WriteRule::UnlessReadOnly,
         None,
         (1, 1),
-    );
+    )
+}
+
+#[test]
+fn timeout_is_indeterminate_only_during_commit() {
+    for (statement, is_harmless) in [("BEGIN", true), ("INSERT", true), ("COMMIT", false)] {
+        let mut session = session(&postgres::DIALECT, HangingWire(statement));
+        let request = Body::of_type("add").with("element", 1);
+        assert!(session.call(&request).now_or_never().is_none());
+        assert_eq!(session.is_harmless_to_abandon(), is_harmless, "{statement}");
+    }
+}
+
+/// Returns whether the failure of an insert is definite, and the first word of the last statement.
+async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String) {
+    let mut session = session(dialect, wire);
     let response = session.call(&Body::of_type("add").with("element", 1)).await;
     let is_definite = response.as_error().expect("it fails").0.is_definite();
     assert!(

@@ -131,14 +131,7 @@ impl Driver for Servers {
         let client = BuiltInClient::new(self.api, options, None);
         client.open(self.endpoints())?;
         let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
-        capabilities.system.title = on_own_thread(|| {
-            block_on(async {
-                let checked = client.check().await;
-                // A check that timed out may have left its probe.
-                let removed = client.tear_down().await;
-                checked.and_then(|title| removed.map(|()| title))
-            })
-        })??;
+        capabilities.system.title = on_own_thread(|| block_on(client.check()))??;
 
         let round_trips = client
             .round_trip()

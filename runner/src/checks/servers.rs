@@ -167,6 +167,7 @@ pub(super) mod tests {
                 [process, "ok", output] => format!(r#""type":"ok","process":{process},"output":{output}"#),
                 [process, "info"] => format!(r#""type":"info","process":{process}"#),
                 [process, "fail", code] => {
+                    let code = tribunal_maelstrom::ErrorCode(code.parse().expect("a number"));
                     format!(
                         r#""type":"fail","process":{process},"cause":{{"code":"conflict","text":"error {code}: no"}}"#
                     )

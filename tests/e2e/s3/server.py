@@ -76,7 +76,7 @@ def on_bucket(query: dict[str, str], body: str) -> str:
     if "list-type" in query:
         keys = stale if mode == "stale-listing" and prefix.endswith("element-") else live()
         keys = [key for key in keys if key.startswith(prefix) and key > query.get("continuation-token", "")]
-        page = keys[: int(query["max-keys"])]
+        page = keys[: int(query.get("max-keys", "1000"))]
         token = f"<NextContinuationToken>{page[-1]}</NextContinuationToken>" if page != keys else ""
         contents = "".join(f"<Contents><Key>{key}</Key></Contents>" for key in page)
         return f"<R><IsTruncated>{json.dumps(page != keys)}</IsTruncated>{token}{contents}</R>"

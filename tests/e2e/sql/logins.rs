@@ -94,7 +94,7 @@ async fn postgresql_login_agrees_with_psql() {
     compare_with_psql(&server, without_tls).await;
 
     server.sql(
-        "CREATE USER spaced PASSWORD U&'a\\00A0b'; CREATE USER plain; CREATE USER tls; CREATE USER clear PASSWORD 'p';
+        "CREATE USER spaced PASSWORD 'a\u{a0}b'; CREATE USER plain; CREATE USER tls; CREATE USER clear PASSWORD 'p';
          SET password_encryption = md5; CREATE USER old PASSWORD 'p'",
     );
     let rules = "local all all trust\nhostssl postgres app all cert\nhostnossl all plain all trust\n\

@@ -65,6 +65,7 @@ pub(super) static DIALECT: Dialect = Dialect {
         "INSERT INTO {} VALUES (1)",
         "UPDATE {} SET val = 1",
     ],
+    has_level_dependent_writes: true,
     current_schema: "DATABASE()",
     flush: "FLUSH LOCAL ENGINE LOGS",
     identify,
@@ -110,6 +111,9 @@ fn identify(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Product, SqlError>> {
             product.has_stale_primaries =
                 !matches!(consistency.as_deref(), Some("BEFORE" | "AFTER" | "BEFORE_AND_AFTER"));
             product.diverges_after_savepoints = true;
+
+            let checks = "group_replication_enforce_update_everywhere_checks";
+            product.serializable_obstacle = is_on(variable(wire, checks).await?.as_deref()).then_some(checks);
         }
         // Only the optimistic transactions of TiDB write to their snapshot.
         if version.contains("TiDB") && variable(wire, "tidb_txn_mode").await?.as_deref() == Some("optimistic") {

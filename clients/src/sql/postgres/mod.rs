@@ -53,6 +53,7 @@ pub(super) static DIALECT: Dialect = Dialect {
     is_read_only: "SELECT pg_is_in_recovery()",
     // The creator of a table has every permission on it.
     permission_checks: &["CREATE TABLE {} (twice INT, twice INT)"],
+    has_level_dependent_writes: false,
     current_schema: "current_schema()",
     flush: "CHECKPOINT",
     identify,

@@ -6,7 +6,7 @@
 mod ranges;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use rand::{RngExt as _, SeedableRng as _};
@@ -68,6 +68,10 @@ pub(super) struct Session {
     is_on_replica: bool,
     /// True from the moment at which `COMMIT` may be sent until the next transaction.
     is_committing: bool,
+    /// The duration of the last committed write, without a long pause. It shows how fast the server currently is.
+    write_time: Duration,
+    /// The time that the current transaction has spent in long pauses.
+    long_pauses: Duration,
     is_open: bool,
     rng: ChaCha8Rng,
     statements: Vec<String>,
@@ -133,6 +137,8 @@ impl Session {
             replica,
             is_on_replica: false,
             is_committing: false,
+            write_time: Duration::ZERO,
+            long_pauses: Duration::ZERO,
             is_open: true,
             rng,
             statements: Vec::new(),
@@ -167,6 +173,8 @@ impl Session {
     }
 
     async fn transaction(&mut self, kind: &str, request: &Body) -> Body {
+        let began = Instant::now();
+        self.long_pauses = Duration::ZERO;
         self.is_committing = false;
         self.is_on_replica = is_read_only(kind, request) && self.replica.is_some() && self.plan.reads_replicas;
         let response = match self.begin_and_perform(kind, request).await {
@@ -183,7 +191,11 @@ impl Session {
 
         self.is_committing = true;
         match self.query("COMMIT").await {
-            Ok(_) => response,
+            Ok(_) if is_read_only(kind, request) => response,
+            Ok(_) => {
+                self.write_time = began.elapsed().saturating_sub(self.long_pauses);
+                response
+            }
             Err(error) if error.is_one_of(self.dialect.failed_commits) => {
                 self.is_open = self.query("ROLLBACK").await.is_ok();
                 self.definite(&error)

@@ -4,10 +4,12 @@
 //! statement here. A write may move its row within the secondary index, or delete it and insert it again. It never
 //! removes the row from its range, so an absent row always means that no write has taken effect yet.
 
+use std::time::Duration;
+
 use rand::RngExt as _;
 use tribunal_maelstrom::{ErrorCode, Value};
 
-use super::{Abort, LOCKING_SHARE, PAUSE_MS_MAX, PAUSE_SHARE, Plan, Session, abort, invalid_request, key};
+use super::{Abort, LOCKING_SHARE, Plan, Session, abort, invalid_request, key};
 use crate::sql::dialect::{Feature, Promise};
 use crate::sql::statements::{Change, Range, Row};
 
@@ -22,6 +24,13 @@ const CONDITIONAL_INSERT_SHARE: f64 = 0.2;
 
 /// The longest pause inside a read of an empty table. A table is empty only once, so all these reads should overlap.
 const EMPTY_TABLE_PAUSE_MS_MAX: u64 = 30;
+
+/// The share of the other reads whose pause lasts as long as several writes. Some bugs need a snapshot that is older than
+/// two consecutive changes of a row.
+const LONG_PAUSE_SHARE: f64 = 0.25;
+
+/// The limit of such a pause, well below the default timeout.
+const LONG_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the number of the range that a key belongs to.
 pub(super) fn range_of(key: &str) -> Option<usize> {
@@ -91,14 +100,29 @@ impl Session {
         range: Range<'_>,
         is_first_use: bool,
     ) -> Result<Vec<Vec<String>>, Abort> {
-        // A pause inside the statement widens the races between its start and its scan.
-        let pause_ms = match is_first_use {
-            _ if !plan.features.contains(&Feature::Sleep) => None,
-            true => Some(self.rng.random_range(1..=EMPTY_TABLE_PAUSE_MS_MAX)),
-            false => Some(self.rng.random_range(1..=PAUSE_MS_MAX)).filter(|_| self.rng.random_bool(PAUSE_SHARE)),
-        };
+        let pause_ms = self.pause_in_statement(plan, is_first_use);
         let locks = self.rng.random_bool(LOCKING_SHARE) && self.may_lock(plan);
         Ok(self.query(range.select(pause_ms, locks)).await?.rows)
+    }
+
+    /// Draws a pause between the start of a read and its scan, in milliseconds.
+    fn pause_in_statement(&mut self, plan: &Plan, is_first_use: bool) -> Option<u64> {
+        if !plan.features.contains(&Feature::Sleep) {
+            return None;
+        }
+        if is_first_use {
+            return Some(self.rng.random_range(1..=EMPTY_TABLE_PAUSE_MS_MAX));
+        }
+        if !self.rng.random_bool(LONG_PAUSE_SHARE) {
+            return None;
+        }
+
+        let pause = self
+            .write_time
+            .mul_f64(self.rng.random_range(1.0..4.0))
+            .min(LONG_PAUSE_MAX);
+        self.long_pauses += pause;
+        Some(pause.as_millis() as u64)
     }
 
     /// Sometimes performs the `next` step as an insert that requires the range to be empty. Returns true if it was.
