@@ -22,7 +22,7 @@ fn has_dsn_password(text: &str) -> bool {
 fn find_secret_keyword(text: &str) -> Option<usize> {
     text.match_indices('=').map(|(at, _)| at + 1).find(|after| {
         let before = text[..after - 1].trim_end();
-        let separators = [' ', '\t', '\n', ';', '"', '\'', '`', '='];
+        let separators = [' ', '\t', '\n', ';', '"', '\'', '`', '=', '.'];
         let keyword = before.rsplit(separators).next().unwrap_or_default();
         SECRET_KEYWORDS
             .iter()
@@ -65,6 +65,7 @@ pub fn without_secrets(word: &str) -> String {
     let (flag, text) = word.split_at(flag.map_or(0, str::len));
     if let Ok(url) = text.parse::<Url>()
         && !is_assignment_of_url(text)
+        && !url.to_string().ends_with("://")
     {
         return format!("{flag}{url}");
     }

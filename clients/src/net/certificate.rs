@@ -60,7 +60,7 @@ impl<'a> Certificate<'a> {
         self.content().version() != Version::V3 || is_authority
     }
 
-    /// Checks that it is one of the `roots`, or that a chain of `intermediates` leads to one.
+    /// Checks that it is a self-signed one of the `roots`, or that a chain of `intermediates` leads to one.
     pub fn verify_chain(
         &self,
         intermediates: &[CertificateDer<'_>],
@@ -69,7 +69,8 @@ impl<'a> Certificate<'a> {
         algorithms: &[Algorithm],
     ) -> Result<(), CertificateError> {
         self.check_usable(now)?;
-        if roots.iter().any(|root| **root == *self.der) {
+        let is_own_issuer = self.content().subject() == self.content().issuer();
+        if is_own_issuer && roots.iter().any(|root| **root == *self.der) {
             return Ok(());
         }
 

@@ -231,12 +231,12 @@ impl ServerCertVerifier for Verifier {
             }
         }
 
-        if needs_name && !certificate.names(name) {
-            return Err(CertificateError::NotValidForName.into());
-        }
         // This also applies to a name that only the subject has, since rustls checks no constraints on that one.
         certificate.verify_chain(intermediates, &self.roots, now, self.algorithms.all)?;
-        Ok(ServerCertVerified::assertion())
+        match needs_name && !certificate.names(name) {
+            true => Err(CertificateError::NotValidForName.into()),
+            false => Ok(ServerCertVerified::assertion()),
+        }
     }
 
     fn verify_tls12_signature(

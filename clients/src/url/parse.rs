@@ -7,7 +7,7 @@ use std::str::FromStr;
 use percent_encoding::percent_decode_str;
 
 use super::{Secret, Url, UrlError, is_secret_parameter};
-use crate::redact::has_secret_parameter;
+use crate::redact::{has_secret, has_secret_parameter};
 
 /// The parameters, apart from secret ones, whose values may have an unencoded `@`.
 const MAY_HAVE_AT_SIGN: [&str; 9] = [
@@ -100,6 +100,8 @@ impl Url {
         self.path = decode(path.strip_prefix('/').unwrap_or(path))?;
 
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            // JDBC allows this one without a value.
+            let pair = if pair == "ssl" { "ssl=true" } else { pair };
             let (name, value) = pair.split_once('=').ok_or(UrlError::Encoding)?;
             let is_suspect = value.contains('#') || has_secret_parameter(pair);
             if name.contains(['@', '#', '?', ';'])
@@ -255,8 +257,9 @@ fn parse_keywords(mut text: &str) -> Result<Url, UrlError> {
         let (value, rest) = keyword_value(rest).ok_or(UrlError::Keywords)?;
         text = rest.trim_start();
 
-        // .NET separates its pairs with semicolons. Its password would be printed as a part of the host.
-        let has_other_pairs = has_secret_parameter(&value) || value.contains(';') && value.contains('=');
+        // After an empty value, or .NET's semicolons, a password would be printed as a part of this value.
+        let has_other_pairs =
+            has_secret(&value) || has_secret_parameter(&value) || value.contains(';') && value.contains('=');
         if has_other_pairs && !is_secret_parameter(keyword) {
             return Err(UrlError::Keywords);
         }

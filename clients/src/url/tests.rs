@@ -62,6 +62,7 @@ fn malformed_text_is_rejected_without_password() {
         "x://user:1/QQ@host",
         "host=h password='QQ",
         "host=h password=a QQ",
+        "host=h user= password=QQ",
         "Host=h;Username=u;Password=QQ",
         "user;QQ@tcp(h)/db",
     ] {

@@ -127,7 +127,7 @@ async fn postgresql_login_agrees_with_psql() {
     for (certificate, table) in [
         (
             "chained",
-            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed",
+            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed\nsslrootcert=~/chained.crt | not signed",
         ),
         (
             "named",

@@ -198,17 +198,17 @@ impl Login for PostgresLogin {
 
 /// Rewrites the parameters to which other drivers give another meaning than libpq.
 fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
-    let is_validating = match settings.get("sslfactory") {
-        None | Some("org.postgresql.ssl.LibPQFactory" | "org.postgresql.ssl.DefaultJavaSSLFactory") => true,
-        Some("org.postgresql.ssl.NonValidatingFactory") => false,
+    let factory = settings.take("sslfactory");
+    let factory = factory.as_deref().map(|name| name.strip_prefix("org.postgresql.ssl."));
+    let asks_for_tls = url.full_scheme.starts_with("jdbc:") && matches!(settings.flag("ssl"), Ok(Some(true)));
+    if asks_for_tls && settings.get("sslmode").is_none() && factory != Some(Some("NonValidatingFactory")) {
+        settings.set("sslmode", "verify-full");
+    }
+    match factory {
+        None | Some(Some("LibPQFactory" | "NonValidatingFactory")) => {}
+        // It verifies the authority in every mode.
+        Some(Some("DefaultJavaSSLFactory")) => settings.set("ssl", "verify-ca"),
         Some(_) => return Err(unsupported("sslfactory", "the URL")),
-    };
-    let is_jdbc = url.full_scheme.starts_with("jdbc:");
-    let asks_for_tls = url
-        .parameter("ssl")
-        .is_some_and(|value| value.is_empty() || value.eq_ignore_ascii_case("true"));
-    if is_jdbc && asks_for_tls && settings.get("sslmode").is_none() {
-        settings.set("sslmode", if is_validating { "verify-full" } else { "require" });
     }
 
     // For Prisma, `sslcert` is the server's certificate.

@@ -65,6 +65,8 @@ const POSTGRES: &str = r"
     postgres://h?ssl=true&sslrootcert=~/ca.pem | PGSSLMODE=verify-full | VerifyFull Full
     jdbc:postgresql://h/d?ssl=true&sslrootcert=~/ca.pem&user=u&password=p | | u:p h:5432 VerifyFull Full
     jdbc:postgresql://h/d?ssl=true&sslfactory=org.postgresql.ssl.NonValidatingFactory | | Require None
+    jdbc:postgresql://h/d?sslrootcert=~/ca.pem&ssl | | VerifyFull Full
+    jdbc:postgresql://h?sslmode=require&sslrootcert=~/ca.pem&sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory | | VerifyCa
     jdbc:postgresql://h/d?sslfactory=my.Factory | | sets `sslfactory`
     postgres://h?sslmode=require&sslaccept=strict&sslcert=~/ca.pem | | VerifyFull Full
     postgres://h?schema=s&pgbouncer=true&connection_limit=1 | | or a pool: pgbouncer, connection_limit
