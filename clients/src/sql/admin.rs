@@ -90,6 +90,7 @@ impl Probe<'_> {
             match feature {
                 Feature::ForUpdate => statements.push(row.select(true)),
                 Feature::Savepoint => statements.extend(["SAVEPOINT s", "ROLLBACK TO SAVEPOINT s"].map(str::to_owned)),
+                Feature::Ranges => statements.push(range.select(None, false)),
                 Feature::Delete => statements.push(row.delete()),
                 Feature::InsertSelect => statements.push(range.insert_if_empty(row, self.change)),
                 Feature::Sleep => statements.push(range.select(Some(1), false)),

@@ -343,7 +343,7 @@ impl SqlService {
         let mut setup = Setup {
             server: product.name.clone(),
             notes: vec![self.describe_promise(&product)],
-            has_ranges: self.has_transactions(),
+            has_ranges: self.has_transactions() && features.contains(&Feature::Ranges),
             ..Setup::default()
         };
         setup.notes.extend(replication_notes);

@@ -124,7 +124,7 @@ impl Url {
         // A password with an unencoded `&` or space looks like two parameters.
         let follows_secret = index > 0 && is_secret_parameter(&self.parameters[index - 1].0);
         UrlError::Parameter(match follows_secret {
-            true => format!("after its password; encode or quote the password, or else {remedy}"),
+            true => format!("right after its password; encode or quote the password, or else {remedy}"),
             false => format!("{:?}; {remedy}", self.parameters[index].0),
         })
     }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use tribunal_history::{Ending, Operation, Seq, Value};
 use tribunal_maelstrom::ErrorCode;
 
+use super::exercised::ATTEMPTS_MIN;
 use crate::config::{Check, CheckResult, History};
 use crate::verdict::{Assessment, BuiltIn};
 
@@ -80,7 +81,7 @@ fn contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<St
 
     if is_rejected_by_condition(operation) && values.clone().all(|value| value == expected) {
         return Some(format!(
-            "A conditional write of {key} was rejected although its condition was true. The key {state}, and no \
+            "A conditional write of key {key} was rejected although its condition was true. The key {state}, and no \
              concurrent or indeterminate write could have changed that. The response was: {}",
             operation.cause.as_ref()?.text.split_once(": ")?.1
         ));
@@ -88,7 +89,7 @@ fn contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<St
     let has_deleted = operation.ending == Ending::Ok && operation.function == "remove";
     (has_deleted && values.all(|value| value != expected && !value.is_null())).then(|| {
         format!(
-            "A conditional delete of {key} succeeded although its condition was false. It required the value \
+            "A conditional delete of key {key} succeeded although its condition was false. It required the value \
              {expected}, but the key had another one during the whole request."
         )
     })
@@ -143,7 +144,7 @@ impl Check for ConditionCheck {
     }
 }
 
-/// The witness that swaps were tested. A create is recorded as a `cas` too, so the count of that function is none.
+/// The witness that swaps and creates were tested. Both are recorded as `cas`, so its count says nothing about either.
 pub(super) struct SwapCheck;
 
 impl Check for SwapCheck {
@@ -153,6 +154,13 @@ impl Check for SwapCheck {
 
     fn check(&self, history: &History<'_>) -> CheckResult {
         let is_swap = |cas: &&Operation| cas.input.get("expect").is_some_and(|expected| !expected.is_null());
+        let is_create = |cas: &&Operation| cas.function == "cas" && !is_swap(cas);
+        let creates = history.operations().iter().filter(is_create).count();
+        if creates as u64 >= ATTEMPTS_MIN && !history.successful("cas").any(|cas| is_create(&cas)) {
+            let reason = "no write with If-None-Match succeeded, so creates were not tested";
+            return BuiltIn::Swaps.property(Assessment::untested(reason).required()).into();
+        }
+
         let assessment = Assessment::unrefuted(
             history.successful("cas").filter(is_swap).count(),
             |count| format!("{} succeeded", count.of("swap")),
@@ -222,5 +230,8 @@ mod tests {
         let cases = [&swapped[..], &created].map(|lines| result_of(&SwapCheck, lines).property);
         assert_eq!(cases[1].verdict, Outcome::Fail);
         BuiltIn::Swaps.assert_both_sides(cases);
+
+        let never_creates = [&swapped[..], &[CREATE, "2 fail 30"].repeat(ATTEMPTS_MIN as usize)].concat();
+        assert_eq!(result_of(&SwapCheck, &never_creates).outcome(), Outcome::Fail);
     }
 }

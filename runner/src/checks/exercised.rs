@@ -11,7 +11,7 @@ use crate::support::{counted, grouped};
 use crate::verdict::{Assessment, BuiltIn};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
-const ATTEMPTS_MIN: u64 = 20;
+pub(super) const ATTEMPTS_MIN: u64 = 20;
 
 /// Adds the check that acknowledged writes are present at the end, if it applies. A lost write becomes the first finding
 /// unless another check has already called it that.

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
 use tribunal_clients::{ReplicaReads, Setup};
+use tribunal_history::phantom::RANGE_READ;
 use tribunal_history::{Ending, Event, NodeId, Operation, Phase, Value};
 
 use super::conditions::{ConditionCheck, SwapCheck};
+use super::exercised::ATTEMPTS_MIN;
 use crate::config::spec::RunSpec;
 use crate::config::{Check, CheckResult, History};
 use crate::support::counted;
@@ -21,6 +23,11 @@ pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
     let Some(specification) = spec.checks.specification() else {
         return checks;
     };
+
+    // Only a workload of transactions has a promise.
+    if setup.consistency.is_some() {
+        checks.push(Arc::new(RangeCheck));
+    }
 
     if setup.has_exact_conditions && specification == "register" {
         if requested.is_none_or(|model| model == Consistency::Linearizable) {
@@ -59,6 +66,31 @@ pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
 fn steps(value: &Value) -> impl Iterator<Item = &[Value]> {
     let steps = value.as_elements().unwrap_or_default().iter();
     steps.filter_map(Value::as_elements).filter(|step| step.len() == 3)
+}
+
+/// The witness that phantoms were tested. Other transactions may succeed while every read of a range fails.
+struct RangeCheck;
+
+impl Check for RangeCheck {
+    fn name(&self) -> &str {
+        BuiltIn::Ranges.id()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let has_range = |txn: &&Operation| steps(&txn.input).any(|step| step[2].as_text() == Some(RANGE_READ));
+        let attempts = history.operations().iter().filter(has_range).count();
+        let assessment = Assessment::unrefuted(
+            history.successful("txn").filter(has_range).count(),
+            |count| format!("{} with a range committed", count.of("transaction")),
+            format!(
+                "no transaction with a range committed in {}, so phantoms were not tested",
+                counted(attempts, "attempt")
+            ),
+        );
+        BuiltIn::Ranges
+            .property(assessment.required_if(attempts as u64 >= ATTEMPTS_MIN))
+            .into()
+    }
 }
 
 /// Holds the transactions on the primary to its own model, which is stronger than that of its replicas. Leaving out
@@ -215,6 +247,16 @@ pub(super) mod tests {
             ];
             assert_eq!(result_of(&check, &read_only_anomaly).outcome(), expected);
         }
+    }
+
+    #[test]
+    fn ranges_that_always_fail_are_untested() {
+        let cases = [r#"0 ok [["r","x",[]]]"#, "0 fail 11"].map(|ending| {
+            let lines = [r#"0 n1 txn [["r","x","range"]]"#, ending].repeat(ATTEMPTS_MIN as usize);
+            result_of(&RangeCheck, &lines).property
+        });
+        assert_eq!(cases[1].verdict, Outcome::Fail);
+        BuiltIn::Ranges.assert_both_sides(cases);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use tribunal_checker::{Consistency, Options};
 use tribunal_clients::{ClientError, Isolation};
 use tribunal_history::phantom::Phantom;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Report, file, jsonl};
+use tribunal_history::{AnomalyClass, Outcome, Report, file, jsonl};
 use tribunal_reports::SERVER_PROPERTY;
 use tribunal_reports::isolation::{IsolationTable, LevelResult, Sighting, TableWithPhantoms};
 
@@ -18,6 +18,7 @@ use crate::config::settings::draw_seed;
 use crate::config::{Registry, RunConfig};
 use crate::output::RunError;
 use crate::output::run_dir::RunDir;
+use crate::verdict::BuiltIn;
 
 /// The default duration of each level. It grows on a slow link.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -140,7 +141,15 @@ impl Test {
         }
 
         let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
-        table.phantoms.push(phantoms);
+        // Empty rows would claim that the levels prevent phantoms.
+        let has_ranges = report
+            .properties
+            .iter()
+            .any(|one| BuiltIn::Ranges.is(one) && one.verdict == Outcome::Pass);
+        match has_ranges && table.phantoms.len() == table.table.levels.len() {
+            true => table.phantoms.push(phantoms),
+            false => table.phantoms.clear(),
+        }
         table.table.levels.push(LevelResult {
             level: self
                 .spec

@@ -42,7 +42,8 @@ built_in! {
     EnoughOperations: Coverage, "enough-operations", "Enough operations";
     EveryFunction: Coverage, "operations", "Each kind of operation succeeded";
     CompareAndSet: Coverage, "compare-and-set", "Compare-and-set was tested";
-    Swaps: Coverage, "swaps", "Swaps succeeded";
+    Swaps: Coverage, "swaps", "Conditional writes succeeded";
+    Ranges: Coverage, "ranges", "Ranges were read";
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";

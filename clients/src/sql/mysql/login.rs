@@ -48,7 +48,7 @@ static VOCABULARY: Vocabulary = Vocabulary {
         cachePrepStmts useServerPrepStmts prepStmtCacheSize prepStmtCacheSqlLimit useCursorFetch useCompression compress \
         createDatabaseIfNotExist allowLoadLocalInfile local_infile binary_prefix use_pure auth_plugin default-auth \
         waitForConnections queueLimit dateStrings supportBigNumbers connectionAttributes program_name serverVersion \
-        permitMysqlScheme allowFallbackToPlaintext sslpassword",
+        permitMysqlScheme allowFallbackToPlaintext sslpassword ssl-session-data",
     unsupported: "ssl-crl ssl-crlpath ssl-capath ssl-cipher tls-ciphersuites ssl-fp ssl-fplist tls-sni-servername \
         ssl-fips-mode=off login-path dns-srv-name sslidentity trustCertificateKeyStoreUrl clientCertificateKeyStoreUrl \
         trustStore keyStore socketFactory serverPubKey allowNativePasswords=true allowOldPasswords=false=0",
@@ -150,9 +150,15 @@ fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientErr
     }
 
     // MariaDB's JDBC driver verifies by default.
-    let is_trusting = settings.flag("trustServerCertificate")? == Some(true);
-    if url.full_scheme == "jdbc:mariadb" && settings.flag("useSSL")? == Some(true) && !is_trusting {
+    let is_trusting = settings.flag("trustServerCertificate")?;
+    let verifies = is_trusting.map_or(url.full_scheme == "jdbc:mariadb", |is_trusting| !is_trusting);
+    if verifies && settings.flag("useSSL")? == Some(true) {
         settings.set("useSSL", "verify-full");
+    }
+
+    // So does PyMySQL, once it has an authority.
+    if url.full_scheme.ends_with("+pymysql") && settings.get("ssl-ca").is_some() {
+        settings.set_default("ssl_check_hostname", "true", "the URL")?;
     }
 
     // For Prisma, `sslcert` is the server's certificate.
@@ -212,6 +218,10 @@ fn add_defaults(
             }
             (name, value) => (name, value.unwrap_or("true")),
         };
+        // Other unknown options are for the prompt or the pager. These may be abbreviations that ask for verification.
+        if ["ssl", "tls"].iter().any(|start| name.starts_with(start)) && !settings.is_known(name) {
+            return Err(unsupported(name, &option.place));
+        }
         settings.set_default(name, value, &option.place)?;
     }
     settings.notices.append(&mut files.notices);

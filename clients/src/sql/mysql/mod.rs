@@ -43,6 +43,7 @@ pub(super) static DIALECT: Dialect = Dialect {
         Feature::OnDuplicateKey,
         Feature::ForUpdate,
         Feature::Savepoint,
+        Feature::Ranges,
         Feature::Delete,
         Feature::InsertSelect,
     ],

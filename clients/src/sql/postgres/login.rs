@@ -317,7 +317,10 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
     let verification = verification.max(mode.verification());
 
     if let Some(list) = file("sslcrl", "root.crl").filter(|_| verification >= Verification::Authority) {
-        return Err(unsupported("sslcrl", &list.display().to_string()));
+        return Err(ClientError::Setting(format!(
+            "Tribunal cannot check the revocation list {}; to connect without that check, set HOME to another directory",
+            list.display()
+        )));
     }
     if is_direct && mode < TlsMode::Require {
         return Err(ClientError::Setting(

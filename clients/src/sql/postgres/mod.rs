@@ -37,6 +37,7 @@ pub(super) static DIALECT: Dialect = Dialect {
         Feature::Merge,
         Feature::ForUpdate,
         Feature::Savepoint,
+        Feature::Ranges,
         Feature::Delete,
         Feature::InsertSelect,
         Feature::Sleep,

@@ -10,7 +10,7 @@ use crate::sql::wire::Login;
 use crate::{ClientError, Endpoint, Secret, Url};
 
 /// The files in the home directory. `~` stands for that directory.
-const FILES: [(&str, &str); 9] = [
+const FILES: [(&str, &str); 10] = [
     (
         ".pg_service.conf",
         "# all\n[shop]\nhost=s\nport=7\nuser=clerk\ndbname=shop\n[bad]\nhots=x\n[crl]\nsslcrl=x",
@@ -34,6 +34,7 @@ const FILES: [(&str, &str); 9] = [
     ),
     ("socket.cnf", "[client]\nsocket=/own.sock\nskip-ssl\npassword"),
     ("crl.cnf", "[client]\nssl-crl=x"),
+    ("short.cnf", "[client]\nssl-verify"),
     ("cycle.cnf", "!include ~/cycle.cnf"),
 ];
 
@@ -97,6 +98,10 @@ const MYSQL: &str = r#"
     jdbc:mariadb://h/d?useSsl=true&serverSslCert=~/ca.pem | | VerifyFull
     jdbc:mysql://h/d?trustCertificateKeyStoreUrl=file:x | | sets `trustCertificateKeyStoreUrl`
     mysql://h/d?ssl_ca=~/ca.pem | | VerifyCa
+    mysql+pymysql://h/d?ssl_ca=~/ca.pem | | VerifyFull
+    mysql+pymysql://h/d?ssl_ca=~/ca.pem&ssl_check_hostname=false | | VerifyCa
+    mysql://h/d?useSSL=true&trustServerCertificate=false&ssl-ca=~/ca.pem | | VerifyFull
+    mysql://h/d?defaults-file=~/short.cnf | | short.cnf:2 sets `ssl-verify`
     mysql://h/d?sslaccept=strict&sslcert=~/ca.pem | | VerifyFull
     mysql://h/d?ssl={"rejectUnauthorized":true}&ssl-ca=~/ca.pem | | VerifyFull
     mysql://h/d?ssl={"rejectUnauthorized":false} | | Require
