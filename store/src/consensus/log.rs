@@ -6,14 +6,15 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use openraft_rt::{AsyncRuntime, Oneshot, OneshotSender as _};
-use tribunal_env::Env;
+use tribunal_env::{Clock as _, Env};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
 use super::log_digest::{LogCheckpoints, LogDigest, TERMS_REPORTED, sampled_indices};
@@ -47,6 +48,8 @@ pub struct LogStore<E: Env> {
 
 struct CachedLog {
     vote: Option<Vote>,
+    /// The time during which the last vote was saved.
+    vote_saved: Range<Duration>,
     committed: Option<LogId>,
     purged: Option<Position>,
     last: Option<Position>,
@@ -100,6 +103,7 @@ impl<E: Env> LogStore<E> {
         }
         let mut memory = CachedLog {
             vote: image.vote.map(vote_of),
+            vote_saved: Range::default(),
             committed: image.committed.map(|(index, term)| log_id(term, index)),
             purged: image.purged,
             last: image.last,
@@ -233,6 +237,11 @@ impl<E: Env> LogStore<E> {
 
     pub(super) fn vote(&self) -> Option<Vote> {
         self.lock().vote
+    }
+
+    /// The time during which the last vote was saved.
+    pub(super) fn vote_saved(&self) -> Range<Duration> {
+        self.lock().vote_saved.clone()
     }
 
     /// The last membership in the log.
@@ -534,8 +543,13 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             committed: vote.committed,
         };
         // The vote must be durable before anyone sees it, or a restarted member could vote twice in one term.
+        let began = self.env.clock().monotonic();
         self.durably(|done| self.wal.vote(ballot, done)).await?;
-        self.lock().vote = Some(*vote);
+
+        let ended = self.env.clock().monotonic();
+        let mut memory = self.lock();
+        memory.vote = Some(*vote);
+        memory.vote_saved = began..ended;
         Ok(())
     }
 

@@ -31,6 +31,12 @@ use crate::wal::snapshot::StoredSnapshot;
 /// The reason why a member's vote does not count.
 const DIVERGED: &str = "other entries are committed there than here";
 
+/// After a member has saved its vote, an election needs this many syncs until the new leader's heartbeats have an effect.
+const ELECTION_SYNCS: u32 = 3;
+
+/// The most election timeouts that a member waits for those syncs.
+const ELECTION_SYNCS_WAIT_MAX: u32 = 4;
+
 /// Makes a [`PeerLink`] to each member.
 #[derive(Clone)]
 pub(super) struct Network<E: Env> {
@@ -93,6 +99,14 @@ impl<E: Env> PeerLink<E> {
                 sent_ns: u64::try_from(sent.as_nanos()).unwrap_or(u64::MAX),
             });
         }
+    }
+
+    /// Returns true while the last election may still be waiting for disks that are as slow as this member's. openraft's
+    /// timer ignores that time, so each new election would interrupt the one before it.
+    fn awaits_election(&self) -> bool {
+        let saved = self.network.log.vote_saved();
+        let syncs = ELECTION_SYNCS * saved.end.saturating_sub(saved.start);
+        self.now() < saved.end + syncs.min(ELECTION_SYNCS_WAIT_MAX * self.network.election)
     }
 
     /// Sends a request of an election. Nothing waits for it, and openraft ignores a response that comes too late, so
@@ -180,6 +194,10 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         request: VoteRequest<Types<E>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<E>>, RPCError<Types<E>>> {
+        if self.awaits_election() {
+            return Err(unreachable("the last election may still succeed"));
+        }
+
         let bytes = self.call(wire::PRE_VOTE, RPCTypes::Vote, &request).await?;
         let (answer, log_digest): (_, LogDigest) =
             wire::decode_both(wire::PRE_VOTE, &bytes).map_err(|what| unreachable(&what))?;

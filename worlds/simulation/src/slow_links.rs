@@ -71,6 +71,8 @@ struct Plan {
     follower_lags: bool,
     /// True if the log is so short that a lagging follower needs a snapshot.
     has_short_log: bool,
+    /// True if the leader is restarted after the values are written, unless a follower lags.
+    restarts_leader: bool,
 }
 
 /// Runs a seed.
@@ -137,10 +139,11 @@ impl Plan {
             writer: rng.random_range(0..60),
             follower_lags: rng.random_ratio(1, 3),
             has_short_log: rng.random_ratio(1, 3),
+            restarts_leader: rng.random_ratio(1, 2),
         }
     }
 
-    /// Returns the time after the start of the slowness within which every node must have served its client.
+    /// Returns the time after the start of the slowness, or after a restart, within which every node must have served its client.
     fn bound(&self) -> Duration {
         let bytes = (self.values * self.value_bytes) as u64;
         let transmission = BOUND_TRANSMISSIONS * Duration::from_millis(bytes * 1_000 / self.bytes_per_second);
@@ -214,6 +217,12 @@ async fn scenario(world: &SimulationWorld, plan: &Plan) -> Result<Outcome, Strin
     }
     if let Some(node) = lagging {
         plan.slow_down(world);
+        world.lifecycles.restart(node);
+        began = simulator.now();
+    } else if let Some(node) = world.lifecycles.leader().filter(|_| plan.restarts_leader) {
+        world
+            .lifecycles
+            .crash(node, Crash::PROCESS, "another node is to be elected");
         world.lifecycles.restart(node);
         began = simulator.now();
     }
