@@ -283,6 +283,14 @@ fn call_that_the_disk_rejects_is_not_blamed_on_the_store() {
 }
 
 #[test]
+fn state_outside_the_data_directory_is_not_blamed_on_a_crash() {
+    let Some(directory) = stores() else { return };
+    let line = "crash-test --system stores.toml:store=log-elsewhere --seed 1 --time-limit 2m";
+    let (code, output) = tribunal(&directory, line);
+    assert!(code == 3 && output.contains("keep all its state in {data}"), "{output}");
+}
+
+#[test]
 fn live_run_names_the_call_that_the_disk_rejects() {
     let Some(directory) = stores() else { return };
     assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);

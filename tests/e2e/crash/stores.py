@@ -279,6 +279,19 @@ class UnnamedFile(Store):
         super().add(element)
 
 
+class LogElsewhere(Store):
+    """Has no bug, but only counts its elements in the data directory."""
+
+    path = os.path.abspath(f"log-{zlib.crc32(sys.argv[1].encode())}")
+
+    def recover(self) -> list[int]:
+        return records(contents(self.path))
+
+    def add(self, element: int) -> None:
+        put(self.path, 16 * len(self.elements), record(element), os.O_SYNC)
+        replace("count", b"%d" % len(self.elements))
+
+
 class ProbesAndNeverSyncs(Store):
     def add(self, element: int) -> None:
         with suppress(OSError):

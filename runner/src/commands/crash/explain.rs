@@ -88,13 +88,18 @@ pub(super) fn tour_until(tour: &TourLog, time_ns: u64) -> (String, String) {
     let cause = steps.last().map_or("before its first step".to_owned(), |step| {
         format!("the tour had reached {step}")
     });
-    (
-        cause,
-        format!(
-            "This needed no power failure. The steps until then were {}.",
-            steps.join(", ")
-        ),
-    )
+    let mut sentences = format!(
+        "This needed no power failure. The steps until then were {}.",
+        steps.join(", ")
+    );
+
+    let last_step = tour.visit_at(time_ns).map_or(0, |visit| visit.began_ns)..=time_ns;
+    let actions = tour.actions.iter().filter(|(time_ns, _)| last_step.contains(time_ns));
+    let actions = actions.map(|(_, text)| text.trim_start_matches("the tour ")).join("; ");
+    if !actions.is_empty() {
+        sentences += &format!(" In the last one, the tour {actions}.");
+    }
+    (cause, sentences)
 }
 
 fn crash_sentence(subject: &str, state: &CrashState) -> String {

@@ -111,7 +111,10 @@ fn bare_quorums(results: &SearchResults) -> Property {
     BuiltIn::BareQuorum.property(Assessment::unrefuted(
         results.quorums.values().map(|served| served.succeeded).sum::<u64>(),
         |count| format!("{} served before the other nodes had started", count.of("bare quorum")),
-        "the store served only once all nodes had started",
+        match results.quorums.is_empty() {
+            true => "no bare quorum was started",
+            false => "the store served only once all nodes had started",
+        },
     ))
 }
 

@@ -300,6 +300,19 @@ impl CrashState {
         Self { loss, ..self.clone() }
     }
 
+    /// Returns the earliest state of the workload that has led to this one. It loses nothing, and starts all nodes.
+    pub fn before_workload(&self) -> Self {
+        if let Some(origin) = &self.recording.origin {
+            return origin.before_workload();
+        }
+        Self {
+            position: self.recording.position_at(self.recording.setup_end_ns),
+            others: BTreeMap::new(),
+            order: self.order.all_at_once(),
+            ..self.with(Loss::new())
+        }
+    }
+
     /// Returns the closest state that level `ext4` allows.
     pub fn on_ext4(&self) -> Self {
         Self {

@@ -77,6 +77,7 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
             rng: &mut rng,
             slowest: Duration::ZERO,
             stale_clients: 0,
+            has_tried_first_state: false,
         };
         worker.search(&script, states_max, is_required).await?;
 
@@ -149,6 +150,8 @@ struct SearchWorker<'a> {
     slowest: Duration,
     /// Number of failures that a new client did not repeat. After a few, no client is kept.
     stale_clients: u32,
+    /// True once the nodes have been started on the files from before the workload.
+    has_tried_first_state: bool,
 }
 
 /// The work that follows from one recording of the workload.

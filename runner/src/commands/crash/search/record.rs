@@ -77,11 +77,10 @@ impl SearchWorker<'_> {
     /// Reports what has gone wrong in a workload, and returns true if its crash states still mean something.
     fn is_usable(&self, script: &WorkloadScript, execution: &mut Execution) -> anyhow::Result<bool> {
         if let Some(evidence) = &execution.outside_state {
-            lock(&self.shared.results).obstacle = Some(format!(
-                "{evidence}, so no crash state can be built; make the store keep all its state in {{data}}"
-            ));
+            self.reject_outside_state(evidence);
+            return Ok(false);
         }
-        if execution.outside_state.is_some() || self.needs_rejected_call(execution) {
+        if self.needs_rejected_call(execution) {
             self.shared.stop.store(true, Ordering::SeqCst);
             return Ok(false);
         }
@@ -105,6 +104,14 @@ impl SearchWorker<'_> {
             self.shared.stop.store(true, Ordering::SeqCst);
         }
         Ok(true)
+    }
+
+    /// Ends the test, since the store has state that no crash state includes.
+    pub(super) fn reject_outside_state(&self, evidence: &str) {
+        lock(&self.shared.results).obstacle = Some(format!(
+            "{evidence}, so no crash state can be built; make the store keep all its state in {{data}}"
+        ));
+        self.shared.stop.store(true, Ordering::SeqCst);
     }
 
     /// Reports a failure of the tour itself. Every later state would repeat it, so the recording ends before its step.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use tribunal_history::AnomalyClass;
 use tribunal_world_process::disk::model::{Fate, Level};
 
 use super::SearchWorker;
@@ -70,7 +71,10 @@ impl SearchWorker<'_> {
 
     /// Confirms and reduces a failure, and adds its finding.
     pub(super) async fn investigate(&mut self, mut failed: FailedState, had_client: bool) -> anyhow::Result<()> {
-        if self.is_known(&failed) || self.only_lacks_peers(&failed).await? {
+        if self.is_known(&failed)
+            || self.keeps_state_elsewhere(&failed).await?
+            || self.only_lacks_peers(&failed).await?
+        {
             return Ok(());
         }
         let is_excusable = failed.symptom.is_timeout || had_client && failed.symptom.kind == BREAKS_PROTOCOL;
@@ -118,6 +122,22 @@ impl SearchWorker<'_> {
             self.add_finding(CrashFinding::of_state(failed, &self.executor));
         }
         Ok(())
+    }
+
+    /// Ends the test and returns true if the nodes return data that their files cannot have, because those are from before
+    /// the workload. A file outside the data directories shows no other way if the store closes it after each write.
+    async fn keeps_state_elsewhere(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
+        if std::mem::replace(&mut self.has_tried_first_state, true) {
+            return Ok(false);
+        }
+
+        let first = self.retry(failed.state.before_workload(), self.patience()).await?;
+        let finding = first.and_then(|first| first.symptom.finding);
+        if finding.is_none_or(|finding| finding.class != AnomalyClass::PhantomValue) {
+            return Ok(false);
+        }
+        self.reject_outside_state("the store returned values after its data was reset to the start of the recording");
+        Ok(true)
     }
 
     /// Returns true if the nodes fail only because they refuse to run without all of their peers.
@@ -245,6 +265,11 @@ impl SearchWorker<'_> {
     /// Adds a finding, unless another worker has added one for its cause in the meantime.
     pub(super) fn add_finding(&self, finding: CrashFinding) {
         let mut results = lock(&self.shared.results);
+
+        // Another worker has found out that the crash states of this store mean nothing.
+        if results.obstacle.is_some() {
+            return;
+        }
         if !self.count_if_known(&mut results, &finding.symptom, &finding.conditions, finding.states) {
             let is_replaced =
                 |old: &mut CrashFinding| finding.explains(&old.symptom, &old.conditions) || finding.is_same_cause(old);
