@@ -4,6 +4,7 @@
 
 use std::ops::Deref;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
@@ -81,6 +82,9 @@ flag_group! {
         seed: "Seed for the requests, the tours and the order of the states [default: random]",
         fail_fast: "Stop at the first finding",
         allow_untested,
+        check_time: "Time limit of the checker for each state",
+        check_memory: "Memory limit of the checker for each state",
+        check_steps: "Step limit of the checker for each state",
         runs_dir,
     }
 }
@@ -159,7 +163,14 @@ impl FlagValue for bool {
     }
 }
 
-impl FlagValue for PathBuf {
+/// The type of a flag that has a default value.
+trait WithDefault: Clone + Send + Sync + 'static {}
+
+impl WithDefault for Duration {}
+impl WithDefault for PathBuf {}
+impl WithDefault for u64 {}
+
+impl<T: WithDefault> FlagValue for T {
     fn read(matches: &ArgMatches, field: &str) -> Self {
         Option::read(matches, field).expect("it has a default")
     }
