@@ -106,6 +106,7 @@ pub(super) struct Candidates {
 }
 
 /// The result of a login at one address.
+#[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "MySQL uses the first server"))]
 pub(super) enum Attempt<T> {
     Suitable(T),
     /// The connection is used only if no other server is suitable.

@@ -46,10 +46,7 @@ pub(super) struct Dialect {
 
 /// A statement that not every compatible server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(
-    not(all(feature = "postgres", feature = "mysql")),
-    expect(dead_code, reason = "each dialect has only some")
-)]
+#[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "MySQL has only some"))]
 pub(super) enum Feature {
     OnConflict,
     OnDuplicateKey,

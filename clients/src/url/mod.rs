@@ -1,7 +1,7 @@
 //! The connection strings of servers. Neither their text nor their errors contain a secret.
 
 mod parse;
-#[cfg(test)]
+#[cfg(all(test, feature = "postgres", feature = "mysql"))]
 mod tests;
 
 use std::fmt;

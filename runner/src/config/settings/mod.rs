@@ -55,8 +55,7 @@ pub struct RunConfig {
     pub(crate) system: Option<String>,
     /// Test a running server, without faults: `postgres://USER@HOST/DATABASE`, `mysql://...` or `s3://...`
     ///
-    /// The strings of psql, JDBC, SQLAlchemy, Prisma and Go also work. Repeat it for each primary and replica.
-    /// The run removes its data at the end, and never records passwords.
+    /// Repeat it for each primary and replica. The run removes its data at the end, and never records passwords.
     #[arg(help_heading = CLUSTER, long, value_parser = ServerUrl::parse, value_name = "URL", conflicts_with_all = ["system", "defect", "disk", "network", "upgrade_to"])]
     #[serde(serialize_with = "as_lines")]
     pub(crate) url: Vec<ServerUrl>,
