@@ -22,6 +22,7 @@ const CERTIFICATES: &str = r#"
     own root root; own other root; own self db.test
     signed client app root
     signed middle middle root '-extfile ca.ext'
+    signed leaf db.test root
     signed chained db.test middle
     signed named db.test root '-extfile san.ext'
     signed forged db.test client
@@ -127,12 +128,13 @@ async fn postgresql_login_agrees_with_psql() {
     for (certificate, table) in [
         (
             "chained",
-            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed\nsslrootcert=~/chained.crt | not signed",
+            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed",
         ),
         (
             "named",
             "sslrootcert=~/root.crt host=db.example |\nsslrootcert=~/root.crt | does not name",
         ),
+        ("leaf", "sslrootcert=~/leaf.crt | not signed"),
         ("forged", "sslrootcert=~/root.crt | not signed"),
         ("expired", "sslrootcert=~/root.crt | has expired"),
     ] {
