@@ -154,6 +154,7 @@ impl tribunal_workload::Recorder for StepRecorder {
             completed_ns: now_ns,
             binding_ns: u64::MAX,
             is_read_back: false,
+            is_provisional: false,
         });
     }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use tokio::time::sleep;
@@ -22,10 +22,12 @@ use super::nodes::{ClusterFiles, DiskActivity, Nodes};
 use super::plan::{KILL, Roles};
 use super::symptom::Symptom;
 use super::tour::TourLog;
+use crate::checks::load::{MachineLoad, SAMPLE_INTERVAL};
 use crate::config::client::ClientChoice;
 use crate::config::spec::RunSpec;
 use crate::config::variation::Variation;
 use crate::config::{BoxClient, ClientContext, Node};
+use crate::support::nanos;
 use crate::support::threads::lock;
 
 /// Interval between checks of the running nodes.
@@ -179,9 +181,10 @@ impl<'a> Executor<'a> {
         let nodes = &session.nodes;
 
         let began_ns = monotonic_ns();
+        let load = MachineLoad::default();
         let ended = tokio::select! {
             biased;
-            ended = self.watch(nodes) => ended,
+            ended = self.watch(nodes, &load) => ended,
             ended = script(&session) => ended,
         };
         let mut execution = session.execution.take();
@@ -192,7 +195,13 @@ impl<'a> Executor<'a> {
 
         let symptom = match ended {
             Ok(()) => None,
-            Err(Abort::Store(symptom)) => Some(symptom),
+            Err(Abort::Store(mut symptom)) => {
+                if symptom.is_timeout {
+                    let wait_ns = execution.end_ns.saturating_sub(nanos(patience))..execution.end_ns;
+                    symptom.starvation = load.starvation(&wait_ns);
+                }
+                Some(symptom)
+            }
             Err(Abort::Harness(error)) => return Err(error),
         };
         // A client often notices an exit first.
@@ -212,9 +221,16 @@ impl<'a> Executor<'a> {
     }
 
     /// Completes when a node misbehaves, or without a symptom when the test is stopped.
-    async fn watch(&self, nodes: &Nodes<'_>) -> Result<(), Abort> {
+    async fn watch(&self, nodes: &Nodes<'_>, load: &MachineLoad) -> Result<(), Abort> {
+        // Most recoveries end before the first sample, and so pay nothing for it.
+        let mut sampled = Instant::now();
         while !self.shared.is_stopped() {
             sleep(WATCH_INTERVAL).await;
+            if sampled.elapsed() >= SAMPLE_INTERVAL {
+                sampled = Instant::now();
+                load.sample(monotonic_ns(), self.cluster.cluster().cpu_waits());
+            }
+
             if let Some(symptom) = nodes
                 .exit()
                 .or_else(|| nodes.protocol_error())

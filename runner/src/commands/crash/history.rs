@@ -28,6 +28,9 @@ pub(super) struct ClientStep {
     pub binding_ns: u64,
     /// True for the reads with which a recovery begins.
     pub is_read_back: bool,
+    /// True for the operations of a recovery before its last round of reads, if the store is only eventually consistent.
+    /// They may be stale, and a client that follows the leader may never return to their node.
+    pub is_provisional: bool,
 }
 
 impl ClientStep {
@@ -59,16 +62,10 @@ impl ClientStep {
 pub(super) fn history(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Vec<Event> {
     let mut builder = HistoryBuilder::default();
     builder.add(before.iter().map(|step| &**step), 0);
-    if !after.is_empty() {
-        let time_ns = builder.events.last().map_or(0, Event::time_ns) + DOWNTIME_NS;
-        let seq = builder.next_seq();
-        builder.events.push(Event::Phase(PhaseEvent {
-            seq,
-            time_ns,
-            phase: Phase::FinalReads,
-        }));
-        builder.add(after.iter(), time_ns);
-    }
+
+    let (provisional, last) = after.split_at(after.partition_point(|step| step.is_provisional));
+    builder.add_phase(Phase::Heal, provisional);
+    builder.add_phase(Phase::FinalReads, last);
     builder.events
 }
 
@@ -83,6 +80,17 @@ struct HistoryBuilder {
 impl HistoryBuilder {
     fn next_seq(&self) -> Seq {
         Seq(self.events.len() as u64)
+    }
+
+    /// Adds a phase of a recovery, unless it is empty.
+    fn add_phase(&mut self, phase: Phase, steps: &[ClientStep]) {
+        if steps.is_empty() {
+            return;
+        }
+        let time_ns = self.events.last().map_or(0, Event::time_ns) + DOWNTIME_NS;
+        let seq = self.next_seq();
+        self.events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
+        self.add(steps.iter(), time_ns);
     }
 
     /// Adds the events of these steps in their real order, with times that begin at `start_ns`.
@@ -156,6 +164,7 @@ mod tests {
             completed_ns,
             binding_ns: completed_ns,
             is_read_back: false,
+            is_provisional: false,
         };
         let before = [step(0, 10, 40, false), step(1, 20, 30, true)].map(Arc::new);
         let operations = pair(&history(&before, &[step(0, 5, 6, true)])).expect("a valid history");
@@ -165,5 +174,40 @@ mod tests {
             summary.collect_vec(),
             [(0, 0, Ending::Info), (1, 1, Ending::Ok), (2, 5, Ending::Ok)]
         );
+    }
+
+    #[test]
+    fn only_the_last_round_of_reads_is_final() {
+        let step = |time_ns: u64, node, function: &str, value: i64, is_provisional| {
+            let is_read = function == "read";
+            let input = match is_read {
+                true => serde_json::json!({"key": "k"}),
+                false => serde_json::json!({"key": "k", "value": value}),
+            };
+            ClientStep {
+                client: u32::from(is_read),
+                node: NodeId(node),
+                function: function.to_owned(),
+                input: serde_json::from_value(input).expect("a value"),
+                completion: Some(Completion::Ok(tribunal_workload::Reply {
+                    output: if is_read { value.into() } else { Value::Null },
+                    ..Default::default()
+                })),
+                invoked_ns: time_ns,
+                completed_ns: time_ns + 1,
+                binding_ns: time_ns + 1,
+                is_read_back: false,
+                is_provisional,
+            }
+        };
+        let before = [step(10, 1, "write", 1, false), step(20, 1, "write", 2, false)].map(Arc::new);
+        let outcome = |last_value| {
+            // n2 is still replaying its log when the client moves on to the leader.
+            let after = [step(30, 2, "read", 1, true), step(40, 3, "read", last_value, false)];
+            let verdict = tribunal_checker::check("eventual-register", &history(&before, &after), &Default::default());
+            verdict.expect("a valid history").outcome
+        };
+        assert_eq!(outcome(2), tribunal_history::Outcome::Pass);
+        assert_eq!(outcome(1), tribunal_history::Outcome::Fail);
     }
 }

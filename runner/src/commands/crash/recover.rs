@@ -328,6 +328,9 @@ async fn await_convergence(
     };
     let began = Instant::now();
     loop {
+        for step in lock(&session.steps.0).iter_mut() {
+            step.is_provisional = is_eventual;
+        }
         for client in &mut *clients {
             read_all(session, client, keys).await?;
         }

@@ -190,5 +190,6 @@ fn step_of(operation: Operation) -> ClientStep {
         completed_ns,
         binding_ns: completed_ns,
         is_read_back: false,
+        is_provisional: false,
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Symptom {
     pub signature: String,
     /// True if the nodes may only have been slow.
     pub is_timeout: bool,
+    /// The overload of the machine that can explain such a timeout.
+    pub starvation: Option<String>,
     /// The finding of a check of the history.
     pub finding: Option<Box<Finding>>,
 }
@@ -35,6 +37,7 @@ impl Symptom {
             detail: detail.to_owned(),
             signature: String::new(),
             is_timeout: false,
+            starvation: None,
             finding: None,
         }
     }
@@ -68,6 +71,11 @@ impl Symptom {
 
     pub fn is_like(&self, other: &Self) -> bool {
         self.kind == other.kind && self.signature == other.signature
+    }
+
+    /// Returns the reason why this symptom proves nothing, if the nodes could not run.
+    pub fn excuse(&self) -> Option<String> {
+        Some(format!("{}, but {}", self.kind, self.starvation.as_ref()?))
     }
 
     /// Returns a clause that starts in lower case.

@@ -135,7 +135,10 @@ impl SearchWorker<'_> {
         }
 
         let is_usable = symptom.finding.is_none();
-        self.add_finding(CrashFinding::of_tour(symptom, execution, events, &self.executor));
+        match symptom.excuse() {
+            Some(excuse) => lock(&self.shared.results).undecided.add(&excuse),
+            None => self.add_finding(CrashFinding::of_tour(symptom, execution, events, &self.executor)),
+        }
         execution.end_ns = execution.tour.visits.last().map_or(0, |visit| visit.began_ns);
         Ok(is_usable)
     }

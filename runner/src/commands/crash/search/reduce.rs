@@ -92,6 +92,10 @@ impl SearchWorker<'_> {
             }
             None => return self.report_intermittent(failed).await,
         }
+        if let Some(excuse) = failed.symptom.excuse() {
+            lock(&self.shared.results).undecided.add(&excuse);
+            return Ok(());
+        }
 
         // Once the time is over, only the first finding is worth the wait.
         let is_late = self.shared.is_over() && !lock(&self.shared.results).findings.is_empty();
