@@ -72,7 +72,6 @@ fn error_in_file_omits_password() {
         ("campaign file.toml", "[[runs]]\nurl = ['URL', 'URL']"),
         ("campaign file.toml", "[[runs]]\nsystem = 'URL'"),
         ("campaign file.toml", "[[runs]]\nsystem = ['a.toml:url=URL', 'builtin']"),
-        ("campaign file.toml", "[[runs]]\nsystem = 'postgres:url=URL'"),
         ("campaign file.toml", "runs = 'URL'"),
         ("run --system file.toml", "client = 'URL'"),
         (

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args as _;
 use itertools::Itertools as _;
-use tribunal_clients::has_secret;
 use tribunal_history::campaign::CampaignCase;
 use tribunal_history::names::UnknownName;
 
@@ -112,12 +111,6 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
                 .error(&setting.at, UnknownName::new("key", &setting.flag, known)));
         }
         for (value, at) in &setting.values {
-            if value.contains("://") && has_secret(value) {
-                let message =
-                    "a campaign records its file, so it cannot have a password; use a variable such as PGPASSWORD";
-                return Err(file.source.error(at, message));
-            }
-
             // Some flags are valid only in a crash test. Whether the table has one is checked with its combinations.
             let words = ["--crash-test".to_owned(), setting.word(value)];
             if let Err(error) = RunConfig::parse_words(words.into_iter().unique()) {
