@@ -42,7 +42,7 @@ pub struct SimulateArgs {
     /// Replace data directories with older copies, and check that the nodes that keep serving agree
     #[arg(long)]
     old_copies: bool,
-    /// Send large values over slow links, and check that the cluster makes progress meanwhile
+    /// Send large values over slow links, and check for progress
     #[arg(long, conflicts_with = "old_copies")]
     slow_links: bool,
     /// Stop at the first seed that fails

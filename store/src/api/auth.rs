@@ -68,7 +68,7 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
             return Err(ApiError::authentication_failed());
         };
         if let Some(key) = &self.gate.users.jwt {
-            return jwt::issue(&**key, name, &user.password, revision, credentials.now());
+            return jwt::issue(key, name, &user.password, revision, credentials.now());
         }
         let mut key = consensus.with_state(|kv| kv.auth().key().clone());
         if key.is_empty() {

@@ -77,14 +77,13 @@ flag_group! {
         etcd_flag,
         filesystem,
         torn_sectors,
-        network: "The nodes' network: `private` for a network namespace, `proxy` for a loopback address, or `auto` \
-                  [default: that of the system file, or auto for several nodes]",
+        network: "The nodes' network: `private`, `proxy` or `auto` [default: that of the system file, or auto for several nodes]",
         seed: "Seed for the requests, the tours and the order of the states [default: random]",
         fail_fast: "Stop at the first finding",
         allow_untested,
-        check_time: "Time limit of the checker for each state",
-        check_memory: "Memory limit of the checker for each state",
-        check_steps: "Step limit of the checker for each state",
+        check_time,
+        check_memory,
+        check_steps,
         runs_dir,
     }
 }
