@@ -196,6 +196,16 @@ pub trait Service: Send + Sync {
     /// Finds out what the server supports, and creates what the run needs. It is safe to repeat.
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>>;
 
+    /// Does the same as [`Service::set_up`], and returns more about the server.
+    fn set_up_with_profile(&self) -> BoxFuture<'_, Result<ServerProfile, ClientError>> {
+        Box::pin(async {
+            Ok(ServerProfile {
+                setup: self.set_up().await?,
+                ..ServerProfile::default()
+            })
+        })
+    }
+
     /// Removes everything that [`Service::set_up`] and the connections may have created.
     fn tear_down(&self) -> BoxFuture<'_, Result<(), ClientError>>;
 
@@ -240,6 +250,14 @@ pub struct Setup {
     pub notes: Vec<String>,
     /// The optional functions of the workload that the run does without.
     pub unsupported: Vec<&'static str>,
+}
+
+/// A [`Setup`], with what else a run needs to know about the server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServerProfile {
+    /// The server's name, promise and functions.
+    pub setup: Setup,
     /// Lines that the user should see when the run starts, such as the names of its tables.
     pub notices: Vec<String>,
     /// True if transactions can read ranges of keys.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::{Api, ClientError, Connection, Endpoint, Options, Service, Setup};
+use crate::{Api, ClientError, Connection, Endpoint, Options, ServerProfile, Service, Setup};
 
 /// Time limit for a login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -53,7 +53,7 @@ pub struct BuiltInClient {
     options: Options,
     statements: Option<StatementSink>,
     service: OnceLock<Arc<dyn Service>>,
-    setup: OnceLock<Setup>,
+    profile: OnceLock<ServerProfile>,
 }
 
 impl BuiltInClient {
@@ -69,7 +69,7 @@ impl BuiltInClient {
             options: Options { name, ..options },
             statements,
             service: OnceLock::new(),
-            setup: OnceLock::new(),
+            profile: OnceLock::new(),
         }
     }
 
@@ -106,14 +106,19 @@ impl BuiltInClient {
     /// # Errors
     /// Returns an error if it fails or takes too long.
     pub async fn set_up(&self) -> Result<(), ClientError> {
-        let setup = within(SETUP_TIMEOUT, self.service()?.set_up()).await?;
-        self.setup.get_or_init(|| setup);
+        let profile = within(SETUP_TIMEOUT, self.service()?.set_up_with_profile()).await?;
+        self.profile.get_or_init(|| profile);
         Ok(())
     }
 
     /// Returns the result of the setup, once it has succeeded.
     pub fn setup(&self) -> Option<&Setup> {
-        self.setup.get()
+        Some(&self.profile()?.setup)
+    }
+
+    /// Returns the profile of the server, once the setup has succeeded.
+    pub fn profile(&self) -> Option<&ServerProfile> {
+        self.profile.get()
     }
 
     /// Removes the run's data, unless the servers themselves belong to the run.

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::certificate::Certificate;
@@ -31,9 +32,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
 pub enum Verification {
     /// Any certificate is accepted.
     None,
-    /// The server must have the key of its certificate. Channel binding relies on this.
-    Key,
-    /// A trusted authority must also have signed it.
+    /// A trusted authority must have signed it.
     Authority,
     /// It must also name the host.
     #[default]
@@ -54,6 +53,9 @@ pub enum TlsVersion {
 pub struct TlsOptions {
     /// The checks of the server's certificate.
     pub verification: Verification,
+    /// True if the server must have the key of its certificate, even if any certificate is accepted. Channel binding
+    /// relies on this.
+    pub checks_key: bool,
     /// The file of the trusted certificates, or `None` for those that the system trusts.
     pub roots: Option<PathBuf>,
     /// The files of the client's certificate and key.
@@ -79,15 +81,34 @@ pub struct TlsStream {
 }
 
 impl Tls {
+    /// Reads the certificates in `roots`, or else those that the system trusts. `identity` has the files of the
+    /// client's certificate and key.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be read, or is not in PEM format.
+    pub fn new(
+        verification: Verification,
+        roots: Option<&Path>,
+        identity: Option<(&Path, &Path)>,
+    ) -> Result<Self, ClientError> {
+        Self::with_options(&TlsOptions {
+            verification,
+            roots: roots.map(Path::to_owned),
+            identity: identity.map(|(certificate, key)| (certificate.to_owned(), key.to_owned())),
+            ..TlsOptions::default()
+        })
+    }
+
     /// Reads the files of the settings.
     ///
     /// # Errors
     /// Returns an error if a file cannot be read, or is not in PEM format.
-    pub fn new(options: &TlsOptions) -> Result<Self, ClientError> {
+    pub fn with_options(options: &TlsOptions) -> Result<Self, ClientError> {
         #[expect(deprecated, reason = "the other provider needs a C++ compiler")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut verifier = Verifier {
             verification: options.verification,
+            checks_key: options.checks_key,
             roots: Vec::new(),
             anchors: RootCertStore::empty(),
             algorithms: provider.signature_verification_algorithms,
@@ -121,7 +142,15 @@ impl Tls {
     ///
     /// # Errors
     /// Returns an error if it fails.
-    pub async fn connect(&self, host: &str, stream: Stream) -> io::Result<TlsStream> {
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
+        Ok(self.handshake(host, Box::new(stream)).await?.stream)
+    }
+
+    /// Performs the handshake on any kind of connection.
+    ///
+    /// # Errors
+    /// Returns an error if it fails.
+    pub async fn handshake(&self, host: &str, stream: Stream) -> io::Result<TlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = self.0.connect(name, stream).await;
         let stream = stream.map_err(|error| explain(error, host))?;
@@ -180,6 +209,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError
 #[derive(Debug)]
 struct Verifier {
     verification: Verification,
+    checks_key: bool,
     roots: Vec<CertificateDer<'static>>,
     /// The same certificates, in the form that rustls uses.
     anchors: RootCertStore,
@@ -194,7 +224,7 @@ impl Verifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         // A signature of an untrusted key proves nothing, and the key may be of a kind that rustls lacks.
-        if self.verification == Verification::None {
+        if self.verification == Verification::None && !self.checks_key {
             return Ok(HandshakeSignatureValid::assertion());
         }
 

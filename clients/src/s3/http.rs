@@ -148,7 +148,7 @@ impl Http {
         let open = async {
             let socket: Stream = Box::new(bucket.endpoint.dial(&bucket.host, bucket.port).await?);
             let stream = match &bucket.tls {
-                Some(tls) => tls.connect(&bucket.host, socket).await?.stream,
+                Some(tls) => tls.handshake(&bucket.host, socket).await?.stream,
                 None => socket,
             };
             let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;

@@ -21,7 +21,7 @@ use self::http::{Http, Request};
 use self::objects::PAGE_SIZE_MAX;
 use self::session::{Session, Shared};
 use self::settings::Bucket;
-use crate::{Api, ClientError, Connection, Endpoint, Environment, Options, Service, Setup};
+use crate::{Api, ClientError, Connection, Endpoint, Environment, Options, ServerProfile, Service, Setup};
 
 pub(crate) static API: Api = Api {
     name: "s3",
@@ -144,7 +144,7 @@ impl S3 {
         result.map_err(|error| http.failed("delete objects", &error))
     }
 
-    async fn prepare(&self) -> Result<Setup, ClientError> {
+    async fn prepare(&self) -> Result<ServerProfile, ClientError> {
         let mut http = self.http(0);
         if self.options.owns_servers {
             // It may exist already, in which case servers differ in their response.
@@ -161,15 +161,19 @@ impl S3 {
             server,
             ..Setup::default()
         };
+        let mut profile = ServerProfile::default();
         if self.options.workload == "register" {
             let methods = probe::conditions(&mut http, self.is_conditional, &self.shared.uploads, &mut setup).await?;
             self.shared.methods.get_or_init(|| methods);
+            profile.has_exact_conditions = ["cas", "create"]
+                .iter()
+                .any(|function| !setup.unsupported.contains(function));
         }
         if !self.options.owns_servers {
-            setup.notices.extend(http.leftovers(&self.options.name).await);
-            setup.notices.push(format!("objects: {}*", http.bucket.prefix));
+            profile.notices.extend(http.leftovers(&self.options.name).await);
+            profile.notices.push(format!("objects: {}*", http.bucket.prefix));
         }
-        Ok(setup)
+        Ok(ServerProfile { setup, ..profile })
     }
 
     /// Deletes what a listing shows until it is empty, because a write that timed out may arrive in between.
@@ -217,6 +221,10 @@ impl Service for S3 {
     }
 
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>> {
+        Box::pin(async { Ok(self.prepare().await?.setup) })
+    }
+
+    fn set_up_with_profile(&self) -> BoxFuture<'_, Result<ServerProfile, ClientError>> {
         Box::pin(self.prepare())
     }
 

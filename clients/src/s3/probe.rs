@@ -91,9 +91,6 @@ pub(super) async fn conditions(
             .notes
             .extend((!names.is_empty()).then(|| format!("{title}: {}", names.join(", "))));
     }
-    setup.has_exact_conditions = ["cas", "create"]
-        .iter()
-        .any(|function| !setup.unsupported.contains(function));
     Ok(methods)
 }
 

@@ -93,7 +93,7 @@ impl Bucket {
                     roots,
                     ..TlsOptions::default()
                 };
-                (443, Some(Tls::new(&options)?))
+                (443, Some(Tls::with_options(&options)?))
             }
             _ => (80, None),
         };

@@ -15,7 +15,7 @@ use super::statements::Change;
 use super::tables::Tables;
 use super::topology::{Role, Server, TopologyError, WriteRule, write_rules};
 use super::wire::{Login, SqlError, printable};
-use crate::{ClientError, Connection, Isolation, Options, ReplicaReads, Service, Setup};
+use crate::{ClientError, Connection, Isolation, Options, ReplicaReads, ServerProfile, Service, Setup};
 
 /// PostgreSQL's error for a catalog that its version does not have.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -332,7 +332,7 @@ impl SqlService {
         Ok(has_index)
     }
 
-    async fn prepare(&self) -> Result<Setup, ClientError> {
+    async fn prepare(&self) -> Result<ServerProfile, ClientError> {
         let is_running = !self.options.owns_servers;
         let replication_notes = self.inspect_replication().await?;
         let (mut admin, mut replicas) = self.find_primary(is_running).await?;
@@ -343,8 +343,11 @@ impl SqlService {
         let mut setup = Setup {
             server: product.name.clone(),
             notes: vec![self.describe_promise(&product)],
-            has_ranges: self.has_transactions() && features.contains(&Feature::Ranges),
             ..Setup::default()
+        };
+        let mut profile = ServerProfile {
+            has_ranges: self.has_transactions() && features.contains(&Feature::Ranges),
+            ..ServerProfile::default()
         };
         setup.notes.extend(replication_notes);
 
@@ -356,7 +359,7 @@ impl SqlService {
         replicas.retain(|_| !self.options.needs_primary);
         let mut promise = product.promises[self.level() as usize];
         if !replicas.is_empty() && reads_replicas {
-            setup.replica_reads = self.has_transactions().then(|| ReplicaReads {
+            profile.replica_reads = self.has_transactions().then(|| ReplicaReads {
                 is_replica: Vec::from_iter((0..self.logins.len()).map(|index| replicas.contains(&index))),
                 primary_consistency: promise.name(),
             });
@@ -375,19 +378,19 @@ impl SqlService {
         setup.notes.extend(self.describe_features(&features, has_index));
         // Without an index, these settings would only make the planner's estimates absurd.
         features.retain(|feature| has_index || *feature != Feature::PlannerSettings);
-        setup
+        profile
             .notices
             .extend(self.logins.iter().flat_map(|login| login.notices()).cloned());
-        setup.notices.dedup();
+        profile.notices.dedup();
         let precaution = self.avoid_harm(&product, &mut features)?;
         setup.notes.extend(precaution.clone());
-        setup.notices.extend(precaution);
+        profile.notices.extend(precaution);
         setup.notes.push(self.tables.describe());
         if is_running {
-            setup
+            profile
                 .notices
                 .extend(self.tables.leftovers(&mut admin, self.dialect).await?);
-            setup.notices.push(self.tables.describe());
+            profile.notices.push(self.tables.describe());
         }
 
         let plan = Plan {
@@ -402,7 +405,7 @@ impl SqlService {
             primary: admin.index,
             replicas,
         });
-        Ok(setup)
+        Ok(ServerProfile { setup, ..profile })
     }
 
     fn describe_promise(&self, product: &Product) -> String {
@@ -504,6 +507,10 @@ impl Service for SqlService {
     }
 
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>> {
+        Box::pin(async { Ok(self.prepare().await?.setup) })
+    }
+
+    fn set_up_with_profile(&self) -> BoxFuture<'_, Result<ServerProfile, ClientError>> {
         Box::pin(self.prepare())
     }
 

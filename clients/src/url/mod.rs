@@ -82,9 +82,6 @@ pub enum UrlError {
          write @ / ? # ; % as %40 %2F %3F %23 %3B %25"
     )]
     Encoding,
-    /// A string of keywords and values is malformed.
-    #[error("expected keyword=value pairs that are separated by spaces; put a value with spaces in single quotes")]
-    Keywords,
     /// The client does not know a parameter. The text names it, if that is safe, and gives the remedy.
     #[error("the URL has an unknown parameter {0}")]
     Parameter(String),

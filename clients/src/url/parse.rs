@@ -248,20 +248,25 @@ fn starts_with_keyword(text: &str) -> bool {
     !keyword.is_empty() && keyword.chars().all(|c| c.is_ascii_alphabetic() || c == '_')
 }
 
+fn malformed_keywords() -> UrlError {
+    let remedy = "expected keyword=value pairs that are separated by spaces; put a value with spaces in single quotes";
+    UrlError::Parameter(format!("or a malformed one: {remedy}"))
+}
+
 fn parse_keywords(mut text: &str) -> Result<Url, UrlError> {
     let mut url = Url::empty("postgres");
     while !text.is_empty() {
         let pair = text.split_once('=').filter(|_| starts_with_keyword(text));
-        let (keyword, rest) = pair.ok_or(UrlError::Keywords)?;
+        let (keyword, rest) = pair.ok_or_else(malformed_keywords)?;
         let keyword = keyword.trim_end();
-        let (value, rest) = keyword_value(rest).ok_or(UrlError::Keywords)?;
+        let (value, rest) = keyword_value(rest).ok_or_else(malformed_keywords)?;
         text = rest.trim_start();
 
         // After an empty value, or .NET's semicolons, a password would be printed as a part of this value.
         let has_other_pairs =
             has_secret(&value) || has_secret_parameter(&value) || value.contains(';') && value.contains('=');
         if has_other_pairs && !is_secret_parameter(keyword) {
-            return Err(UrlError::Keywords);
+            return Err(malformed_keywords());
         }
 
         // A later value replaces an earlier one, and a parameter takes precedence over a field.

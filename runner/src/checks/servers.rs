@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
-use tribunal_clients::{ReplicaReads, Setup};
+use tribunal_clients::{ReplicaReads, ServerProfile};
 use tribunal_history::phantom::RANGE_READ;
 use tribunal_history::{Ending, Event, NodeId, Operation, Phase, Value};
 
@@ -17,7 +17,7 @@ use crate::support::counted;
 use crate::verdict::{Assessment, BuiltIn};
 
 /// Returns the checks for the servers of a run. `spec` has the model that the user requested, if any.
-pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
+pub(crate) fn checks(spec: &RunSpec, profile: &ServerProfile) -> Vec<Arc<dyn Check>> {
     let mut checks: Vec<Arc<dyn Check>> = Vec::new();
     let requested = spec.checks.options.consistency;
     let Some(specification) = spec.checks.specification() else {
@@ -25,15 +25,15 @@ pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
     };
 
     // Only a workload of transactions has a promise.
-    if setup.consistency.is_some() {
+    if profile.setup.consistency.is_some() {
         checks.push(Arc::new(RangeCheck));
     }
 
-    if setup.has_exact_conditions && specification == "register" {
+    if profile.has_exact_conditions && specification == "register" {
         if requested.is_none_or(|model| model == Consistency::Linearizable) {
             checks.push(Arc::new(ConditionCheck));
         }
-        if !setup.unsupported.contains(&"cas") {
+        if !profile.setup.unsupported.contains(&"cas") {
             checks.push(Arc::new(SwapCheck));
         }
     }
@@ -41,7 +41,7 @@ pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
     let Some(ReplicaReads {
         is_replica,
         primary_consistency,
-    }) = &setup.replica_reads
+    }) = &profile.replica_reads
     else {
         return checks;
     };
@@ -50,7 +50,7 @@ pub(crate) fn checks(spec: &RunSpec, setup: &Setup) -> Vec<Arc<dyn Check>> {
     let nodes = (1..=spec.cluster.nodes).map(NodeId);
     let replicas = BTreeSet::from_iter(nodes.filter(|node| !is_known || is_replica[usize::from(node.0) - 1]));
 
-    let is_stronger = requested.is_none() && setup.consistency != Some(primary_consistency);
+    let is_stronger = requested.is_none() && profile.setup.consistency != Some(primary_consistency);
     if let Some(model) = Consistency::named(primary_consistency).filter(|_| is_stronger) {
         checks.push(Arc::new(PrimaryCheck {
             specification: specification.to_owned(),

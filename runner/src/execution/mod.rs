@@ -62,23 +62,23 @@ impl ActiveRun<'_> {
 
     /// Returns the run with the model and the functions that its server has, once the built-in client is set up.
     pub fn refined_spec(&self) -> RunSpec {
-        let setup = self.built_in.and_then(|active| active.client.setup());
-        setup.map_or_else(
+        let profile = self.built_in.and_then(|active| active.client.profile());
+        profile.map_or_else(
             || self.spec.clone(),
-            |setup| self.spec.on_server(setup, self.server_checks()),
+            |profile| self.spec.on_server(profile, self.server_checks()),
         )
     }
 
     /// Returns the checks that the server adds, once the built-in client is set up.
     pub fn server_checks(&self) -> Vec<Arc<dyn Check>> {
-        let setup = self.built_in.and_then(|active| active.client.setup());
-        setup.map_or_else(Vec::new, |setup| servers::checks(self.spec, setup))
+        let profile = self.built_in.and_then(|active| active.client.profile());
+        profile.map_or_else(Vec::new, |profile| servers::checks(self.spec, profile))
     }
 
     /// Shows what the built-in client has to tell the user after its setup.
     pub fn announce_setup(&self) {
-        let setup = self.built_in.and_then(|active| active.client.setup());
-        for line in setup.iter().flat_map(|setup| &setup.notices) {
+        let profile = self.built_in.and_then(|active| active.client.profile());
+        for line in profile.iter().flat_map(|profile| &profile.notices) {
             self.progress.notice(line);
         }
     }

@@ -65,7 +65,7 @@ pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<Mys
     if let Some(tls) = tls {
         let request = SslRequest::new(capabilities, PACKET_BYTES_MAX as u32, UTF8MB4);
         packets.send(&encode(&request)).await?;
-        packets.stream = tls.connect(address.host(), packets.stream).await?.stream;
+        packets.stream = tls.handshake(address.host(), packets.stream).await?.stream;
     }
 
     let mut credentials = Credentials {

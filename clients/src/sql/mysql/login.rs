@@ -282,7 +282,7 @@ fn security(settings: &Settings) -> Result<Security, ClientError> {
     };
     Ok(Security {
         mode,
-        tls: (mode != Disable).then(|| Tls::new(&options)).transpose()?,
+        tls: (mode != Disable).then(|| Tls::with_options(&options)).transpose()?,
         allows_cleartext: settings.flag("enable-cleartext-plugin")? == Some(true),
         server_key: file("server-public-key-path")
             .map(|path| read_file(&path))

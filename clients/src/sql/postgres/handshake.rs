@@ -144,7 +144,7 @@ impl<'a> Handshake<'a> {
         if let Some(tls) = tls {
             self.has_started_tls = login.security.is_direct || request_tls(&mut stream).await?;
             if self.has_started_tls {
-                let encrypted = tls.connect(address.host(), stream).await?;
+                let encrypted = tls.handshake(address.host(), stream).await?;
                 self.certificate_hash = encrypted
                     .certificate_hash
                     .filter(|_| login.security.binding != Binding::Disable);

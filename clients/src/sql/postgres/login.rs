@@ -309,10 +309,9 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
     }
     // Below verify-ca, libpq verifies the authority exactly if the file exists.
     roots.take_if(|path| mode < TlsMode::VerifyCa && !path.exists());
-    let verification = match (&roots, binding) {
-        (Some(_), _) => Verification::Authority,
-        (None, Binding::Require) => Verification::Key,
-        (None, _) => Verification::None,
+    let verification = match roots {
+        Some(_) => Verification::Authority,
+        None => Verification::None,
     };
     let verification = verification.max(mode.verification());
 
@@ -336,6 +335,7 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
     let certificate = file("sslcert", "postgresql.crt").filter(|path| sends_certificate && path.exists());
     let options = TlsOptions {
         verification,
+        checks_key: matches!(binding, Binding::Require),
         roots,
         identity: certificate.map(|path| (path.clone(), file("sslkey", "postgresql.key").unwrap_or(path))),
         version: tls_version(settings)?,
@@ -344,7 +344,9 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
     };
     Ok(Security {
         mode,
-        tls: (mode != TlsMode::Disable).then(|| Tls::new(&options)).transpose()?,
+        tls: (mode != TlsMode::Disable)
+            .then(|| Tls::with_options(&options))
+            .transpose()?,
         #[cfg(test)]
         verification,
         is_direct,

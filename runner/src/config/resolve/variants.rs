@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_checker::Consistency;
-use tribunal_clients::Setup;
+use tribunal_clients::ServerProfile;
 use tribunal_history::{FaultKind, Schedule, SimulatedPlan};
 use tribunal_workload::KeyRotation;
 use tribunal_workload::definition::Workload;
@@ -114,14 +114,14 @@ impl RunSpec {
     }
 
     /// Returns the run with the model and the functions that a built-in client has found on its server, and further checks.
-    pub(crate) fn on_server(&self, setup: &Setup, checks: Vec<Arc<dyn Check>>) -> Self {
+    pub(crate) fn on_server(&self, profile: &ServerProfile, checks: Vec<Arc<dyn Check>>) -> Self {
         let mut spec = self.clone();
         let requested = spec.checks.options.consistency;
-        spec.checks.options.consistency = requested.or_else(|| Consistency::named(setup.consistency?));
+        spec.checks.options.consistency = requested.or_else(|| Consistency::named(profile.setup.consistency?));
         for functions in spec.system.functions.values_mut() {
-            functions.retain(|function| !setup.unsupported.contains(&function.as_str()));
+            functions.retain(|function| !profile.setup.unsupported.contains(&function.as_str()));
         }
-        spec.system.key_rotation = Some(KeyRotation::new(setup.has_ranges));
+        spec.system.key_rotation = Some(KeyRotation::new(profile.has_ranges));
         spec.checks.history.extend(checks);
         spec
     }
