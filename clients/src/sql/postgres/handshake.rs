@@ -21,7 +21,7 @@ pub(in crate::sql) struct Security {
     /// `None` if TLS is disabled.
     pub tls: Option<Tls>,
     #[cfg(test)]
-    pub verification: crate::net::Verification,
+    pub tls_options: crate::net::TlsOptions,
     /// True if the TLS handshake starts without a request for it.
     pub is_direct: bool,
     pub binding: Binding,

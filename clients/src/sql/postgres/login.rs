@@ -348,7 +348,7 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
             .then(|| Tls::with_options(&options))
             .transpose()?,
         #[cfg(test)]
-        verification,
+        tls_options: options,
         is_direct,
         binding,
         methods: Method::allowed_by(settings.get("require_auth"))?,

@@ -55,8 +55,8 @@ const POSTGRES: &str = r"
     service=none | | is not defined
     service=bad | | .pg_service.conf:8: expected keyword=value
     service=crl | | .pg_service.conf:10 sets `sslcrl`
-    postgres://h?sslmode=require&channel_binding=require | | Require Key
-    postgres://h | PGCHANNELBINDING=require | Prefer Key
+    postgres://h?sslmode=require&channel_binding=require | | Require None+key
+    postgres://h | PGCHANNELBINDING=require | Prefer None+key
     postgres://h?channel_binding=yes | | `channel_binding` must be one of
     postgres://h?sslrootcert=~/ca.pem | | Prefer Authority
     postgres://h?sslmode=require&sslrootcert=~/ca.pem | | Require Authority
@@ -153,10 +153,15 @@ fn postgres_forms_select_server_and_security() {
     check_table("postgres", POSTGRES, |endpoint, environment, _| {
         let login = PostgresLogin::new(endpoint, environment)?;
         Ok(format!(
-            "{} {:?} {:?} {} {:?}",
+            "{} {:?} {:?}{} {} {:?}",
             summary(&login.user, &login.passwords, &login.candidates),
             login.security.mode,
-            login.security.verification,
+            login.security.tls_options.verification,
+            if login.security.tls_options.checks_key {
+                "+key"
+            } else {
+                ""
+            },
             login.parameters[1].1,
             login.notices()
         ))
