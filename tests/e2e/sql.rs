@@ -150,7 +150,8 @@ async fn set_up(server: &Server, workload: &str, name: &str, cut_at: &'static st
     let api = Api::of(&url).unwrap();
     let is_set_up = Arc::new(AtomicBool::new(false));
     let node = Arc::new({
-        let (address, is_set_up) = (server.address(), Arc::clone(&is_set_up));
+        let address = server.address();
+        let is_set_up = Arc::clone(&is_set_up);
         move || {
             let cut_at = if is_set_up.load(Ordering::SeqCst) {
                 cut_at

@@ -132,7 +132,8 @@ impl<E: Env> Node<E> {
     /// Raises or ends the provisional alarm on all members. One that misses the message still enforces its own quota.
     pub(super) async fn announce_space_alarm(&self, alarm: Option<ProvisionalAlarm>) {
         self.set_provisional_alarm(alarm);
-        let (transport, within) = (self.env().transport(), self.inner.settings.election);
+        let transport = self.env().transport();
+        let within = self.inner.settings.election;
         let others = self.members().into_iter().filter(|member| member.id != self.id());
         join_all(others.map(|member| transport.call(member.id, wire::NO_SPACE, wire::encode(&alarm), within))).await;
     }

@@ -64,7 +64,8 @@ impl TokenKind {
 
         let unknown = || invalid(format_args!("sign-method must be {METHODS}, not {name:?}"));
         let algorithm: Algorithm = name.parse().map_err(|_| unknown())?;
-        let (private, public) = (take("priv-key"), take("pub-key"));
+        let private = take("priv-key");
+        let public = take("pub-key");
         let (signing, verifying) = match Method::of(algorithm).ok_or_else(unknown)? {
             Method::Shared(_) => open_secret(algorithm, private)?,
             Method::Pair(scheme, _) => open_pair(algorithm, scheme, private, public)?,

@@ -77,7 +77,8 @@ pub(super) fn password_file(settings: &mut Settings, environment: Environment<'_
 /// Returns the password of the first line `host:port:database:user:password` that matches.
 pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<Secret> {
     file.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
-        let (mut fields, mut chars) = (vec![String::new()], line.chars());
+        let mut fields = vec![String::new()];
+        let mut chars = line.chars();
         while let Some(c) = chars.next() {
             match c {
                 ':' => fields.push(String::new()),

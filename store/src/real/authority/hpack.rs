@@ -139,7 +139,8 @@ fn read_integer(bytes: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize>
 fn decode_huffman(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut decoded = Vec::new();
     // The bits of the current code so far, as an offset from the first code of that length.
-    let (mut offset, mut length) = (0, 0);
+    let mut offset = 0;
+    let mut length = 0;
     for bit in bytes
         .iter()
         .flat_map(|byte| (0..8).rev().map(move |shift| (byte >> shift) & 1))
