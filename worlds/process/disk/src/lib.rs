@@ -34,6 +34,7 @@ mod nodes;
 mod power;
 mod recording;
 mod serve;
+mod stalls;
 mod state;
 mod traps;
 

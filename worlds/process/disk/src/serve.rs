@@ -77,8 +77,23 @@ impl Disk {
         self.synchronous_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Performs an operation at once, or on another thread if it stalls.
+    fn after_stall(&self, moment: &str, number: INodeNo, operation: impl FnOnce(&Self) + Send + 'static) {
+        let stall = self.lock().stall(moment, number);
+        let Some(stall) = stall else { return operation(self) };
+        let disk = self.clone();
+        thread::spawn(move || {
+            stall.wait();
+            operation(&disk);
+        });
+    }
+
     /// Syncs a file or directory, and passes the result to `reply`. A slow sync does not block other requests.
     fn sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
+        self.after_stall("before sync", number, move |disk| disk.begin_sync(number, scope, reply));
+    }
+
+    fn begin_sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
         let begun = self.lock().begin_sync(number);
         match begun {
             Err(errno) => reply(Err(errno)),
@@ -242,8 +257,11 @@ impl Filesystem for Disk {
     }
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        // The kernel has already looked the name up, so a delete during the stall must not fail this call.
         let opened = self.lock().nodes.open(number).map_err(errno);
-        answer!(reply, opened, () => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE));
+        self.after_stall("before open", number, move |_| {
+            answer!(reply, opened, () => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE));
+        });
     }
 
     /// The kernel sends this only for a name that does not exist.
@@ -361,11 +379,13 @@ impl Filesystem for Disk {
         self.sync(number, scope, move |result| reply_empty(reply, result));
     }
 
-    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let mut listings = self.listings();
-        let handle = listings.last_key_value().map_or(1, |(last, _)| last + 1);
-        listings.insert(handle, Listing::new());
-        reply.opened(FileHandle(handle), FopenFlags::empty());
+    fn opendir(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        self.after_stall("before open", number, |disk| {
+            let mut listings = disk.listings();
+            let handle = listings.last_key_value().map_or(1, |(last, _)| last + 1);
+            listings.insert(handle, Listing::new());
+            reply.opened(FileHandle(handle), FopenFlags::empty());
+        });
     }
 
     fn readdir(&self, _: &Request, number: INodeNo, handle: FileHandle, offset: u64, mut reply: ReplyDirectory) {

@@ -21,6 +21,7 @@ use crate::journal::NameChange;
 use crate::nodes::{InodeTable, OpenFile};
 use crate::power::{Moment, VolatileState};
 use crate::recording::{Action, Attributes, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
+use crate::stalls::{Stall, Stalls};
 use crate::traps::{Traps, wait_for_kill};
 
 /// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
@@ -50,6 +51,7 @@ pub(crate) struct DiskState {
     pub(crate) nodes: InodeTable,
     pub(crate) injector: FaultInjector,
     traps: Traps,
+    stalls: Stalls,
     /// It stays empty if every change is durable at once.
     volatile: VolatileState,
     control: Control,
@@ -85,6 +87,11 @@ impl DiskState {
     fn pass(&mut self, point: &str, paths: &[&Path], moment: Moment) {
         let cut_power = |point: &str| self.volatile.cut_power(&mut self.nodes, moment, point);
         self.traps.pass(point, paths, cut_power);
+    }
+
+    /// Returns the stall of a sync or an open, if it has to wait.
+    pub(crate) fn stall(&mut self, moment: &str, number: INodeNo) -> Option<Stall> {
+        self.stalls.pass(moment, self.nodes.path(number).ok()?)
     }
 
     /// Simulates a power failure if [`Control::request_power_failure`] has asked for one. It then never returns.
@@ -163,6 +170,7 @@ impl DiskState {
             injector: FaultInjector::new(control.clone()),
             is_write_through: control.keeps_all_writes(),
             traps: Traps::new(control.clone()),
+            stalls: Stalls::new(control.clone()),
             volatile: VolatileState::new(control.clone()),
             control,
         })

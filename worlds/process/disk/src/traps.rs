@@ -22,7 +22,8 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of kinds of points that are counted. Programs with random file names would have no end of them.
 const KINDS_MAX: usize = 1_000;
 
-/// A request to hold one file operation. All other requests to the disk wait meanwhile.
+/// A request to hold one file operation. All other requests to the disk wait meanwhile, unless it is set as a
+/// [stall](Control::set_stalls).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Trap {
@@ -77,42 +78,41 @@ pub struct Held {
     pub damage: Option<String>,
 }
 
-/// The disk's side of the traps.
+/// Counts the points that a disk passes, and finds the traps of one control file that match them.
 #[derive(Debug)]
-pub(crate) struct Traps {
+pub(crate) struct TrapMatcher {
     control: Control,
     traps: WatchedFile<Vec<Trap>>,
     /// Number of operations that each trap has matched.
     matched: BTreeMap<u64, u32>,
     points: BTreeMap<String, u64>,
+    points_file: &'static str,
     flushed: Instant,
-    /// True if a held operation was released because its program is being killed.
-    is_killed: bool,
 }
 
-impl Traps {
-    pub(crate) fn new(control: Control) -> Self {
-        control.remove(KILLED);
+impl TrapMatcher {
+    pub(crate) fn new(control: Control, traps_file: &str, points_file: &'static str) -> Self {
         Self {
-            is_killed: false,
-            traps: WatchedFile::new(&control, TRAPS),
+            traps: WatchedFile::new(&control, traps_file),
             matched: BTreeMap::new(),
-            points: control.points(),
+            points: control.read(points_file).unwrap_or_default(),
+            points_file,
             flushed: Instant::now(),
             control,
         }
     }
 
-    /// Returns true if the program was killed at the last point, so that the operation must not go on.
-    pub(crate) fn is_killed(&self) -> bool {
-        self.is_killed
+    /// Returns the trap with this ID, unless it has been removed.
+    pub(crate) fn trap(&mut self, id: u64) -> Option<&Trap> {
+        self.traps.get()?.iter().find(|trap| trap.id == id)
     }
 
-    /// Passes a point, and blocks while a trap holds it. The first of `paths` names the point, and a trap may match any
-    /// of them. `cut_power` damages the disk as a power failure would, and describes what it did.
-    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce(&str) -> String) {
-        self.is_killed = false;
-        let Some(traps) = self.traps.get() else { return };
+    /// Counts a point, and returns it once for each trap that holds it. The first of `paths` names the point, and a trap
+    /// may match any of them.
+    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path]) -> Vec<Held> {
+        let Some(traps) = self.traps.get() else {
+            return Vec::new();
+        };
         let path = if paths[0].as_os_str().is_empty() {
             Path::new(".")
         } else {
@@ -121,6 +121,7 @@ impl Traps {
         let point = format!("{moment} {}", kind_of(&path.to_string_lossy()));
         let is_new = !self.points.contains_key(&point);
         let is_counted = !is_new || self.points.len() < KINDS_MAX;
+
         self.matched.retain(|id, _| traps.iter().any(|trap| trap.id == *id));
         let mut triggered = Vec::new();
         for trap in traps {
@@ -141,22 +142,56 @@ impl Traps {
                 triggered.extend((*count == nth).then_some(trap.id));
             }
         }
+
         if is_counted {
             *self.points.entry(point.clone()).or_default() += 1;
         }
         if (is_new && is_counted) || !triggered.is_empty() || self.flushed.elapsed() >= FLUSH_INTERVAL {
-            self.control.publish(POINTS, &self.points);
+            self.control.publish(self.points_file, &self.points);
             self.flushed = Instant::now();
         }
-        for trap in triggered {
-            let mut held = Held {
-                trap,
-                point: point.clone(),
-                operation: format!("{moment} {}", path.display()),
-                damage: None,
-            };
+
+        let held_by = |trap| Held {
+            trap,
+            point: point.clone(),
+            operation: format!("{moment} {}", path.display()),
+            damage: None,
+        };
+        triggered.into_iter().map(held_by).collect()
+    }
+}
+
+/// The disk's side of the traps.
+#[derive(Debug)]
+pub(crate) struct Traps {
+    control: Control,
+    matcher: TrapMatcher,
+    /// True if a held operation was released because its program is being killed.
+    is_killed: bool,
+}
+
+impl Traps {
+    pub(crate) fn new(control: Control) -> Self {
+        control.remove(KILLED);
+        Self {
+            is_killed: false,
+            matcher: TrapMatcher::new(control.clone(), TRAPS, POINTS),
+            control,
+        }
+    }
+
+    /// Returns true if the program was killed at the last point, so that the operation must not go on.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed
+    }
+
+    /// Passes a point, and blocks while a trap holds it. `cut_power` damages the disk as a power failure would, and
+    /// describes what it did.
+    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce(&str) -> String) {
+        self.is_killed = false;
+        for mut held in self.matcher.pass(moment, paths) {
             if self.hold(&held) {
-                held.damage = Some(cut_power(&point));
+                held.damage = Some(cut_power(&held.point));
                 self.control.publish(HELD, &held);
                 self.control.publish(POWER_FAILURE, &held.damage);
                 wait_for_kill();
@@ -176,7 +211,7 @@ impl Traps {
                 self.is_killed = true;
                 return false;
             }
-            match self.traps.get().into_iter().flatten().find(|trap| trap.id == held.trap) {
+            match self.matcher.trap(held.trap) {
                 Some(trap) if trap.cuts_power || self.control.is_power_failure_requested() => return true,
                 Some(_) => thread::sleep(HOLD_INTERVAL),
                 None => break,
