@@ -20,6 +20,7 @@
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
 
 mod adapt;
+mod requested;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -34,6 +35,7 @@ pub use self::adapt::{AdaptiveTiming, StoreObserver};
 use crate::footprint::Footprint;
 use crate::overlap::can_overlap;
 use crate::placement::{Placement, PlacementError};
+use crate::requests::{FaultRequests, RequestState, RequestedFault};
 use crate::resolve::{View, list, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
 use crate::triggers::{Firing, Triggers};
@@ -132,6 +134,7 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
         began,
         end: began.saturating_add(time_limit),
         running: Vec::new(),
+        requested: BTreeMap::new(),
         outcomes: BTreeMap::new(),
     };
     driver.run().await;
@@ -160,6 +163,8 @@ struct Driver<'a, 't, E, T, R> {
     end: Duration,
     /// Active steps, in order of their start.
     running: Vec<ActiveStep>,
+    /// The active steps that were requested, by their numbers.
+    requested: BTreeMap<u32, Arc<RequestedFault>>,
     outcomes: BTreeMap<u32, StepOutcome>,
 }
 
@@ -199,6 +204,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             let firing = self.sleep_until(moment).await;
             if self.stopped() {
                 break;
+            }
+            if firing.is_none()
+                && let Some(request) = self.requests().and_then(FaultRequests::take)
+            {
+                self.serve(request).await;
+                continue;
             }
             match (firing, next.map(|(_, next)| next)) {
                 (
@@ -307,11 +318,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             duration_ms,
             fault,
         };
-        let mut active = self
-            .running
-            .iter()
-            .map(|running| self.step(running.number).fault.kind());
-        let is_fair = active.all(can_overlap) && self.target.nodes().contains(&node);
+        let is_member = self.target.nodes().contains(&node);
         let placed = match &target {
             Some(select) => self.place_on(&step.fault, select).await,
             None => self.place(&step, Some(node)).await,
@@ -319,16 +326,21 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         // Placement moves a custom fault away from a busy node, but on another node it would miss its event.
         let has_moved = |nodes: &[NodeId]| matches!(&target, Some(Select::Nodes { nodes: aimed }) if aimed != nodes);
         match placed {
-            Ok(nodes)
-                if is_fair
-                    && !has_moved(&nodes)
-                    && self.conflict(&self.target.footprint(&step.fault, &nodes)).is_none() =>
-            {
+            Ok(nodes) if is_member && !has_moved(&nodes) && self.has_room_for(&step.fault, &nodes) => {
                 self.steps.push(step);
                 self.inject(self.steps.len() as u32 - 1, nodes, true).await;
             }
             _ => self.notify(|triggers| triggers.skipped()),
         }
+    }
+
+    /// Returns true if a fault can start without ending an active one.
+    fn has_room_for(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+        let mut active = self
+            .running
+            .iter()
+            .map(|running| self.step(running.number).fault.kind());
+        active.all(can_overlap) && self.conflict(&self.target.footprint(fault, nodes)).is_none()
     }
 
     /// Starts a step of the schedule. `event_node` is the node of the event that it has waited for.
@@ -481,6 +493,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         if let Effect::Proved(proof) = &effect {
             self.record(running.number, NemesisAction::Effective, &running.nodes, proof);
         }
+        if let Some(requested) = self.requested.get(&running.number) {
+            requested.set_state(RequestState::Active(effect.clone()));
+        }
         let next_check = self.now().saturating_add(PROOF_POLL_INTERVAL);
         let running = &mut self.running[index];
         running.effect = effect;
@@ -508,7 +523,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Stops the fault; if that fails, undoes everything instead. A recorded error means that an effect may remain.
     async fn undo(&mut self, number: u32, nodes: &[NodeId]) {
-        self.notify(|triggers| triggers.ending(nodes, number >= self.scheduled));
+        let is_triggered = number >= self.scheduled && !self.requested.contains_key(&number);
+        self.notify(|triggers| triggers.ending(nodes, is_triggered));
         let fault = &self.steps[number as usize].fault;
         let stopped = within::<E, _>(TARGET_WITHIN, "stopping the fault", self.target.stop(fault, nodes)).await;
         let detail = match stopped {
@@ -533,6 +549,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     fn outcome(&mut self, number: u32, nodes: Vec<NodeId>, end: StepEnd, detail: String) {
+        if let Some(requested) = self.requested.remove(&number) {
+            requested.set_state(RequestState::Ended(detail.clone()));
+        }
         let outcome = StepOutcome {
             step: number,
             kind: self.step(number).fault.kind(),
@@ -557,7 +576,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.stop.load(Ordering::Relaxed) || self.now() >= self.end
     }
 
-    /// Sleeps until the clock shows `moment`, a trigger fires, or the run is over.
+    /// Sleeps until the clock shows `moment`, a trigger fires, a request arrives, or the run is over.
     async fn sleep_until(&self, moment: Duration) -> Option<Firing> {
         let moment = moment.min(self.end);
         let interval = if self.triggers.is_some() {
@@ -568,7 +587,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         while !self.stopped() {
             let firing = self.triggers.as_ref().and_then(|triggers| triggers.fired());
             let left = moment.saturating_sub(self.now());
-            if firing.is_some() || left.is_zero() {
+            if firing.is_some() || left.is_zero() || self.requests().is_some_and(|requests| !requests.is_empty()) {
                 return firing;
             }
             E::Runtime::sleep(left.min(interval)).await;

@@ -23,6 +23,8 @@ mod membership_cycle;
 mod overlap;
 mod placement;
 pub mod plan;
+#[doc(hidden)]
+pub mod requests;
 pub mod resolve;
 pub mod schedule;
 pub mod script;

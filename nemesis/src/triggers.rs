@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tribunal_history::{Fault, NodeId, Select, Step};
 
+use crate::requests::FaultRequests;
 use crate::resolve::with_select;
 
 /// A source of faults that start on events. The driver polls it, so no method may block.
@@ -33,6 +34,12 @@ pub trait Triggers: Send + Sync {
 
     /// Stops watching, and releases everything that is held.
     fn close(&self);
+
+    /// Returns the faults that a script requests beside those of the events.
+    #[doc(hidden)]
+    fn requests(&self) -> Option<&FaultRequests> {
+        None
+    }
 }
 
 /// An event that starts a fault.
