@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use clap::{Arg, ArgAction, Args, Command};
 use itertools::Itertools as _;
 use tribunal_store::consensus::{ENTRIES_KEPT, QUOTA_BYTES};
-use tribunal_store::defect::Defect;
+use tribunal_store::defect::{Defect, TimingDefect};
 use tribunal_store::flags::{FlagKind, Translator};
 use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, ServerSettings, run_with_options};
 use tribunal_store::service::ETCD_VERSION;
@@ -172,6 +172,7 @@ fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
     let options = NodeOptions::from(server_settings(args)?)
         .listen_client_http_urls(args.listen_client_http_urls.clone())
         .notify_systemd(true)
+        .timing_defect(args.defect.iter().find_map(|name| TimingDefect::named(name)))
         .enable_grpc_gateway(args.enable_grpc_gateway)
         .host_whitelist(args.host_whitelist.clone());
     args.security.add_to(args.monitoring.apply(args.clients.apply(options)))
@@ -223,7 +224,8 @@ fn config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
         "volatile" => DiskKind::Volatile,
         other => bail!("--disk {other:?} is neither real nor volatile"),
     };
-    let defects = args.defect.iter().map(|name| name.parse::<Defect>()).try_collect()?;
+    let defects = args.defect.iter().filter(|name| TimingDefect::named(name).is_none());
+    let defects = defects.map(|name| name.parse::<Defect>()).try_collect()?;
     let data_dir = args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into());
     let is_new = std::fs::read_dir(&data_dir).map_or(true, |mut files| files.next().is_none());
     if args.force_new_cluster && is_new {

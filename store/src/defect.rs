@@ -345,7 +345,7 @@ pub struct UnknownDefect(String);
 impl fmt::Display for UnknownDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(defect) = TimingDefect::named(&self.0) {
-            return write!(f, "only `tribunal simulate` can plant the defect {defect}");
+            return write!(f, "the defect {defect} needs real processes or `tribunal simulate`");
         }
         let names = Defect::ALL.map(Defect::name).into_iter();
         let names = names.chain(TimingDefect::ALL.map(TimingDefect::name));

@@ -115,8 +115,9 @@ impl<E: Env> Node<E> {
         env: E,
         settings: NodeSettings,
         limits: RequestLimits,
+        defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
-        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level, None).await
+        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level, defect).await
     }
 
     async fn start_at_level(

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::config::ServerSettings;
 use super::tls::TlsPolicy;
 use super::token_kind::TokenKind;
+use crate::defect::TimingDefect;
 use crate::service::RequestLimits;
 
 /// The settings of a member that have defaults. [`ServerSettings`] holds some of them, and methods set the others. The
@@ -26,6 +27,7 @@ pub struct NodeOptions {
     /// The interval and the timeout of pings to clients.
     pub(super) keepalive: Option<(Duration, Duration)>,
     pub(super) notifies_systemd: bool,
+    pub(super) timing_defect: Option<TimingDefect>,
 }
 
 impl From<ServerSettings> for NodeOptions {
@@ -98,6 +100,14 @@ impl NodeOptions {
     #[must_use]
     pub fn notify_systemd(mut self, notify: bool) -> Self {
         self.notifies_systemd = notify;
+        self
+    }
+
+    /// Plants a defect of the kind that the configuration cannot hold.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timing_defect(mut self, defect: Option<TimingDefect>) -> Self {
+        self.timing_defect = defect;
         self
     }
 

@@ -129,7 +129,7 @@ async fn serve_until(
         tracing::warn!("--max-request-bytes is reduced to {REQUEST_BYTES_CEILING}, the most that this store supports");
         limits.request_bytes = REQUEST_BYTES_CEILING;
     }
-    let node = Node::start_with_limits(env.clone(), settings, limits)
+    let node = Node::start_with_limits(env.clone(), settings, limits, options.timing_defect)
         .await
         .map_err(|source| NodeError::Start {
             path: config.data_dir.clone(),
