@@ -9,6 +9,7 @@ from typing import Any
 from protocol import (
     CONFLICT,
     INDETERMINATE,
+    KEY_EXISTS,
     NO_SUCH_KEY,
     NOT_SUPPORTED,
     UNAVAILABLE,
@@ -18,7 +19,7 @@ from protocol import (
     serve,
 )
 from pymongo import MongoClient, WriteConcern
-from pymongo.errors import NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
+from pymongo.errors import DuplicateKeyError, NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 
 # The server returns this code before it writes. Other codes of NotPrimaryError mean that it stepped down meanwhile.
@@ -62,6 +63,18 @@ def compare_and_set(key: object, expected: object, value: object) -> None:
     raise Failed(CONFLICT if found == expected else WRONG_VALUE, f"the value is {found}")
 
 
+def exists(key: object) -> bool:
+    """A write that changes nothing may have seen a stale document, so this confirms it with a linearizable read."""
+    return documents.find_one({"_id": key}, max_time_ms=2000) is not None
+
+
+def create(key: object, value: object) -> None:
+    try:
+        documents.insert_one({"_id": key, "value": value})
+    except DuplicateKeyError as error:
+        raise Failed(KEY_EXISTS if exists(key) else CONFLICT, "the document exists") from error
+
+
 def set_up() -> None:
     """Initiates the replica set, and then succeeds on its primary."""
     try:
@@ -85,6 +98,11 @@ def execute(kind: str, request: Body) -> Body | None:
             documents.update_one({"_id": request["key"]}, {"$set": {"value": request["value"]}}, upsert=True)
         case "cas":
             compare_and_set(request["key"], request["from"], request["to"])
+        case "create":
+            create(request["key"], request["value"])
+        case "remove":
+            if not documents.delete_one({"_id": request["key"]}).deleted_count and exists(request["key"]):
+                raise Failed(CONFLICT, "the document has just been created")
         case "add":
             documents.update_one({"_id": "set"}, {"$push": {"value": request["element"]}}, upsert=True)
         case "leader" | "ready":

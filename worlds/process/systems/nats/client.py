@@ -9,11 +9,12 @@ from typing import Any
 
 import nats
 from nats.js.errors import APIError, NoStreamResponseError, ServiceUnavailableError
-from protocol import CONFLICT, INDETERMINATE, NO_SUCH_KEY, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
+from protocol import CONFLICT, INDETERMINATE, KEY_EXISTS, NO_SUCH_KEY, NOT_SUPPORTED, UNAVAILABLE, Body, Failed, serve
 
 STREAM = "T"
 NO_MESSAGE = 10037
-WRONG_LAST_SEQUENCE = 10071
+WRONG_LAST_SEQUENCE = (10071, 10164)
+WRITES = ("write", "create", "remove")
 ERRORS = (nats.errors.Error, OSError, asyncio.TimeoutError)
 
 
@@ -49,6 +50,26 @@ def stream_state(monitor: str) -> list[str]:
     ]
 
 
+async def last_message(stream: Any, subject: str) -> tuple[int, bytes]:
+    try:
+        message = await stream.get_last_msg(STREAM, subject)
+    except APIError as error:
+        if error.err_code != NO_MESSAGE:
+            raise
+        return 0, b""
+    return message.seq, message.data or b""
+
+
+async def publish_after(stream: Any, subject: str, sequence: int, data: bytes) -> None:
+    """Succeeds only if the message with this sequence is still the last one. With the same data, it confirms a read."""
+    try:
+        await stream.publish(subject, data, headers={"Nats-Expected-Last-Subject-Sequence": str(sequence)})
+    except APIError as error:
+        if error.err_code not in WRONG_LAST_SEQUENCE:
+            raise
+        raise Failed(CONFLICT, error) from error
+
+
 class Client:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self.url = f"nats://{arguments.address}"
@@ -80,12 +101,12 @@ class Client:
         try:
             return await self.execute(self.connection.jetstream(timeout=0.9), kind, request)
         except ServiceUnavailableError as error:
-            code = INDETERMINATE if kind == "write" else UNAVAILABLE
+            code = INDETERMINATE if kind in WRITES else UNAVAILABLE
             raise Failed(code, f"JetStream is not available, or not enabled with -js: {error}") from error
         except NoStreamResponseError as error:
             raise Failed(UNAVAILABLE, error) from error
         except ERRORS as error:
-            raise Failed(INDETERMINATE if kind == "write" else UNAVAILABLE, error) from error
+            raise Failed(INDETERMINATE if kind in WRITES else UNAVAILABLE, error) from error
 
     async def execute(self, stream: Any, kind: str, request: Body) -> Body | None:
         match kind:
@@ -93,29 +114,32 @@ class Client:
                 return {"value": await self.read(stream, f"t.{request['key']}")}
             case "write":
                 await stream.publish(f"t.{request['key']}", str(request["value"]).encode())
+            case "create":
+                await self.create(stream, f"t.{request['key']}", request["value"])
+            case "remove":
+                # This is how a key-value bucket purges a key: an empty message replaces all earlier ones.
+                await stream.publish(f"t.{request['key']}", b"", headers={"Nats-Rollup": "sub"})
             case "leader":
                 return {"leader": (await stream.stream_info(STREAM)).cluster.leader}
             case "setup":
                 # This fails until JetStream has a leader that knows its peers, and Tribunal repeats it.
-                await stream.add_stream(name=STREAM, subjects=["t.*"], num_replicas=3, max_msgs_per_subject=self.history)
+                await stream.add_stream(
+                    name=STREAM, subjects=["t.*"], num_replicas=3, max_msgs_per_subject=self.history, allow_rollup_hdrs=True
+                )
             case _:
                 raise Failed(NOT_SUPPORTED, kind)
         return None
 
+    async def create(self, stream: Any, subject: str, value: int) -> None:
+        sequence, data = await last_message(stream, subject)
+        await publish_after(stream, subject, sequence, data or str(value).encode())
+        if data:
+            raise Failed(KEY_EXISTS, "the subject has a value")
+
     async def read(self, stream: Any, subject: str) -> int:
-        try:
-            message = await stream.get_last_msg(STREAM, subject)
-            sequence, data = message.seq, message.data or b""
-        except APIError as error:
-            if error.err_code != NO_MESSAGE:
-                raise
-            sequence, data = 0, b""
-        try:
-            if self.confirms_reads:
-                # This succeeds only if the message was still the last one, and it does not change the register.
-                await stream.publish(subject, data, headers={"Nats-Expected-Last-Subject-Sequence": str(sequence)})
-        except APIError as error:
-            raise Failed(CONFLICT if error.err_code == WRONG_LAST_SEQUENCE else UNAVAILABLE, error) from error
+        sequence, data = await last_message(stream, subject)
+        if self.confirms_reads:
+            await publish_after(stream, subject, sequence, data)
         if not data:
             raise Failed(NO_SUCH_KEY, "the subject has no value")
         return int(data)

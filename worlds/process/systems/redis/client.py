@@ -45,7 +45,10 @@ class Client:
             case "add":
                 self.server.sadd(SET, request["element"])
                 self.wait(self.replicas)
-            case "read":
+            case "remove":
+                self.server.srem(SET, request["element"])
+                self.wait(self.replicas)
+            case "read" | "list":
                 elements = self.server.smembers(SET)
                 # Only a primary accepts this write. Once it is replicated, so is everything that was read.
                 self.server.incr(READS)

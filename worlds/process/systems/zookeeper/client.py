@@ -1,4 +1,4 @@
-"""A client of registers in ZooKeeper: `client.py HOST:PORT sync|local`. With `sync`, a sync precedes each read."""
+"""A client of ZooKeeper: `client.py HOST:PORT sync|local`. With `sync`, a sync precedes each read."""
 
 import socket
 import sys
@@ -20,6 +20,9 @@ from protocol import (
     Failed,
     serve,
 )
+
+# The beginning of the name of each znode in a listing.
+ELEMENT = "element-"
 
 address, reads = sys.argv[1:]
 retry: Any = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0}
@@ -74,6 +77,16 @@ def execute(kind: str, request: Body) -> Body | None:
             if value != request["from"]:
                 raise Failed(WRONG_VALUE, f"the value is {value}")
             result(zookeeper.set_async(path, str(request["to"]).encode(), version))
+        case "add":
+            result(zookeeper.create_async(f"/{ELEMENT}{request['element']}", b"0"))
+        case "remove":
+            with suppress(NoNodeError):
+                result(zookeeper.delete_async(f"/{ELEMENT}{request['element']}"))
+        case "list":
+            # Unlike a sync, a write needs a quorum, so the read behind it is linearizable.
+            write("/listed", b"0")
+            names = result(zookeeper.get_children_async("/"))
+            return {"value": [int(name.removeprefix(ELEMENT)) for name in names if name.startswith(ELEMENT)]}
         case "holds":
             names = [name for name in result(zookeeper.get_children_async("/")) if name != "zookeeper"]
             return {"value": [f"{name} {int(result(zookeeper.get_async('/' + name))[0])}" for name in names]}
