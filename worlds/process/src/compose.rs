@@ -52,6 +52,12 @@ use crate::system::file::{SystemFile, SystemFileError};
 /// Time to save the log of a service that is not a node.
 const SERVICE_LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Returns true if a project's files mention a subnet. An engine cannot create two networks with the same one.
+pub fn may_fix_its_subnet(file: &Path) -> bool {
+    let mut texts = project_files(file).into_iter().map(fs::read_to_string);
+    texts.any(|text| text.is_ok_and(|text| text.contains("subnet")))
+}
+
 /// Returns what a fault would need that a container does not have; none if the fault is possible.
 pub fn lacks(fault: FaultKind) -> Option<String> {
     let is_possible = ["partition", "link", "client"].contains(&fault.group())

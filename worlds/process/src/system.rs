@@ -8,15 +8,16 @@ pub mod shipped;
 pub mod template;
 pub mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -387,15 +388,29 @@ impl fmt::Display for System {
 /// # Errors
 /// Returns an error if the file cannot be read.
 pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
+    /// Every test of a search hashes the same programs. A small file could change twice within one tick of its timestamp.
+    const REMEMBERED_BYTES_MIN: u64 = 4 << 20;
+    type FileVersion = (u64, u64, i64, i64);
+    static DIGESTS: Mutex<BTreeMap<FileVersion, String>> = Mutex::new(BTreeMap::new());
+    let digests = || DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
+
+    let mut file = File::open(path).map_err(WorldError::file("open", path))?;
+    let metadata = file.metadata().map_err(WorldError::file("read", path))?;
+    let version = (metadata.dev(), metadata.ino(), metadata.ctime(), metadata.ctime_nsec());
+    if let Some(digest) = digests().get(&version) {
+        return Ok(digest.clone());
+    }
+
     let mut hasher = Sha256::new();
     let mut buffer = vec![0; 1 << 16];
-    let mut file = File::open(path).map_err(WorldError::file("open", path))?;
-    loop {
-        match file.read(&mut buffer).map_err(WorldError::file("read", path))? {
-            0 => return Ok(hex::encode(hasher.finalize())),
-            length => hasher.update(&buffer[..length]),
-        }
+    while let length @ 1.. = file.read(&mut buffer).map_err(WorldError::file("read", path))? {
+        hasher.update(&buffer[..length]);
     }
+    let digest = hex::encode(hasher.finalize());
+    if metadata.len() >= REMEMBERED_BYTES_MIN {
+        digests().insert(version, digest.clone());
+    }
+    Ok(digest)
 }
 
 /// Returns true if this value of `--system` is the path of a system file, with or without options.
