@@ -10,6 +10,15 @@ pub struct Notes {
     pub(super) sections: Vec<(String, Vec<String>)>,
     /// True if the cases are the strategies of a search, which differ in their names and not in their flags.
     pub(super) is_search: bool,
+    /// The tests of a search, by what they did to the store and by their workload.
+    pub(super) grid: BTreeMap<String, BTreeMap<String, GridCell>>,
+}
+
+/// The numbers of tests in one cell of the grid.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GridCell {
+    pub tests: u64,
+    pub failing: u64,
 }
 
 impl Notes {
@@ -36,6 +45,14 @@ impl Notes {
         if !lines.is_empty() {
             self.sections.push((heading.to_owned(), lines));
         }
+    }
+
+    /// Adds tests to the grid of what was covered. A cell without tests shows a gap.
+    pub fn add_coverage(&mut self, fault: &str, workload: &str, tests: u64, failing: u64) {
+        let row = self.grid.entry(fault.to_owned()).or_default();
+        let cell = row.entry(workload.to_owned()).or_default();
+        cell.tests += tests;
+        cell.failing += failing;
     }
 
     pub(super) fn of_failure(&self, id: &str) -> &[String] {

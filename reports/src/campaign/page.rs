@@ -1,6 +1,8 @@
 //! The page of a campaign (`index.html`): its failures and its cases, linked to the reports of their runs. It has no
 //! script.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use minijinja::{Value as TemplateValue, context};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, FailureStatus, SeenFailure};
 use tribunal_history::report::RunOutcome;
@@ -49,6 +51,7 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
         problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| visible(problem))),
         warnings => lines(&notes.warnings),
         is_search => notes.is_search,
+        grid => grid(notes),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
             context! { heading => visible(heading), lines => lines(text) }
         })),
@@ -57,6 +60,22 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
     };
     let style = TemplateValue::from_safe_string(STYLE.to_owned());
     render(PAGE, context! { style, page })
+}
+
+/// Returns the grid of a search, with a row for each group of faults and a column for each workload.
+fn grid(notes: &Notes) -> TemplateValue {
+    let workloads: BTreeSet<&String> = notes.grid.values().flat_map(BTreeMap::keys).collect();
+    let rows = notes.grid.iter().map(|(fault, row)| {
+        let cells = workloads.iter().map(|workload| {
+            let cell = row.get(*workload).copied().unwrap_or_default();
+            context! { tests => cell.tests, failing => cell.failing }
+        });
+        context! { name => visible(fault), cells => TemplateValue::from_iter(cells) }
+    });
+    context! {
+        rows => TemplateValue::from_iter(rows),
+        workloads => TemplateValue::from_iter(workloads.iter().map(|name| visible(name))),
+    }
 }
 
 fn lines(lines: &[String]) -> TemplateValue {
