@@ -158,11 +158,7 @@ fn defects(world: Option<&str>) -> Vec<Row> {
         row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
     });
     let renamed = defects.filter_map(|defect| Some(old_name(defect.old_name()?, defect.name())));
-    let timing = TimingDefect::ALL.into_iter().filter(|_| world != Some("process"));
-    let timing = timing.map(|defect| {
-        let summary = format!("{} (`simulate` only)", defect.summary());
-        row(defect.name(), &summary).in_group("register")
-    });
+    let timing = TimingDefect::ALL.map(|defect| row(defect.name(), defect.summary()).in_group("register"));
     rows.chain(timing).chain(renamed.filter(|_| world.is_none())).collect()
 }
 

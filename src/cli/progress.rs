@@ -54,6 +54,8 @@ pub struct ManyRuns {
     lines: Throttle,
     total: Option<u64>,
     noun: &'static str,
+    /// Present if the bar shows the time instead of the number of runs.
+    budget: Option<Duration>,
     failing: AtomicUsize,
 }
 
@@ -67,7 +69,32 @@ impl ManyRuns {
             lines: Throttle::default(),
             total,
             noun,
+            budget: None,
             failing: AtomicUsize::new(0),
+        }
+    }
+
+    /// Creates a display for as many runs as fit into a budget.
+    pub fn within(budget: Duration, noun: &'static str) -> Self {
+        Self {
+            bar: bar(Some(budget.as_secs()), "{bar:10.green} {prefix} {wide_msg}"),
+            lines: Throttle::default(),
+            total: None,
+            noun,
+            budget: Some(budget),
+            failing: AtomicUsize::new(0),
+        }
+    }
+
+    /// Shows the rest of the budget, and the run that was started last.
+    pub fn time_left(&self, left: Duration, current: &str) {
+        if let Some((bar, budget)) = self.bar.as_ref().zip(self.budget) {
+            bar.set_position(budget.saturating_sub(left).as_secs());
+            bar.set_prefix(format!(
+                "{}:{:02} left · {current}",
+                left.as_secs() / 60,
+                left.as_secs() % 60
+            ));
         }
     }
 
@@ -80,7 +107,9 @@ impl ManyRuns {
 
     /// Shows that `done` runs have ended, and their counts.
     pub fn counts(&self, elapsed: Duration, done: u64, counts: &str) {
-        if let Some(bar) = &self.bar {
+        if let Some(bar) = self.bar.as_ref().filter(|_| self.budget.is_some()) {
+            bar.set_message(format!("· {}, {counts}", counted(done as usize, self.noun)));
+        } else if let Some(bar) = &self.bar {
             bar.set_position(done);
             bar.set_message(counts.to_owned());
         } else if self.lines.is_due(elapsed) {

@@ -30,6 +30,7 @@ mod network;
 mod own_store;
 mod process_world;
 mod promises;
+mod races;
 mod received;
 mod reference_store;
 mod requests;

@@ -22,6 +22,9 @@ fn flags_and_claims_narrow_the_draw() {
         "kill: ",
         "partition: ",
         "scenarios: ",
+        "stalls: ",
+        "crash-test: ",
+        "--final-restart",
         "snapshot_every=4",
         "--load bursts",
     ] {
@@ -38,6 +41,17 @@ fn flags_and_claims_narrow_the_draw() {
         narrowed.lines().all(is_narrowed) && !narrowed.contains("=4 "),
         "{narrowed}"
     );
+}
+
+#[test]
+fn store_that_must_keep_a_node_running_gets_no_restart_of_all() {
+    let Some(dir) = copy_store("nemesis.exclude = ['kill:all']") else {
+        return;
+    };
+    let all = tribunal(dir.path(), 0, "search --list --system store.toml --seed 7");
+    for unwanted in ["--final-restart", "--trigger tour", "crash-test", "--bandwidth"] {
+        assert!(!all.contains(unwanted), "{unwanted}\n{all}");
+    }
 }
 
 #[test]

@@ -71,6 +71,7 @@ impl definition::Workload for Workload {
                 profile.needs_steady_clocks = true;
                 profile.pause_longer_than = Some(Duration::from_secs(TTL_SECONDS.unsigned_abs()));
             }
+            Self::Register => profile.supports_pile_ups = true,
             Self::Requests => profile.isolates_divergence = true,
             Self::Watch | Self::Kubernetes | Self::Lock => profile.slowdown = 4.0,
             Self::Set => profile.is_grow_only_set = true,

@@ -212,6 +212,10 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
         self.registers.write(key)
     }
 
+    fn conditional_write(&mut self, key: &str) -> Op {
+        self.registers.update(key)
+    }
+
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         self.registers.understand(op, response)
     }

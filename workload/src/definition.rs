@@ -153,6 +153,9 @@ pub struct Profile {
     /// True if a system file's client can run the workload only if the file lists its functions.
     #[doc(hidden)]
     pub is_built_in: bool,
+    /// True if further clients can pile up reads and conditional writes on its first keys.
+    #[doc(hidden)]
+    pub supports_pile_ups: bool,
 }
 
 impl Default for Profile {
@@ -168,6 +171,7 @@ impl Default for Profile {
             recovery_time: Duration::ZERO,
             needs_final_reads: true,
             is_built_in: false,
+            supports_pile_ups: false,
         }
     }
 }

@@ -102,6 +102,12 @@ pub trait Generator: Send + 'static {
     /// Makes an unconditional write to `key`, of a value that no other operation writes.
     fn write(&mut self, key: &str) -> Op;
 
+    /// Makes a write to `key` that is conditional on the value that this client saw last, if the workload has those.
+    #[doc(hidden)]
+    fn conditional_write(&mut self, key: &str) -> Op {
+        self.write(key)
+    }
+
     /// Returns the output of `op` that `response` contains, in the form that the specification parses. An impossible
     /// value is still an output, and evidence; an error means that the response does not have the shape of a response
     /// to `op`.

@@ -105,6 +105,11 @@ pub(crate) trait Driver {
     /// Starts the cluster in real time, runs the phases, and stops it.
     fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)>;
 
+    /// Returns true if two runs at the same time would get in each other's way.
+    fn runs_collide(&self) -> bool {
+        false
+    }
+
     /// Checks that the backend can have the nodes of a crash test.
     fn require_crash_test(&self, _nodes: Option<u16>) -> anyhow::Result<()> {
         anyhow::bail!(

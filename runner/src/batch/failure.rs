@@ -52,13 +52,13 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
             .iter()
             .find(|property| property.id == finding.property);
         let class = class.map_or(PropertyClass::Safety, |property| property.class);
-        let parts = [
+        add(
+            &[&symptom(&finding.property, finding), &faults],
             &finding.property,
-            finding.class.name(),
-            revealing_operation(finding),
-            &faults,
-        ];
-        add(&parts, &finding.property, class, &finding.sentence, true);
+            class,
+            &finding.sentence,
+            true,
+        );
     }
     for property in report.properties.iter().filter(|property| is_failure(property)) {
         if report.findings.iter().any(|finding| finding.property == property.id) {
@@ -81,6 +81,12 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         );
     }
     failures
+}
+
+/// Returns the ID of a finding's failure without its last part.
+pub(crate) fn symptom(property: &str, finding: &Finding) -> String {
+    let parts = [property, finding.class.name(), revealing_operation(finding)];
+    parts.iter().filter(|part| !part.is_empty()).join("/")
 }
 
 /// Returns true if a failure is named by an invariant of the protocol.

@@ -101,6 +101,8 @@ fn is_same_path(one: &str, other: &str) -> bool {
 /// Returns true if a part of an ID starts with the name of a fault or of a group of faults.
 fn is_fault_list(part: &str) -> bool {
     let names = FaultKind::ALL.into_iter().flat_map(FaultKind::selectors);
-    let mut rests = names.chain(["all", "none"]).filter_map(|name| part.strip_prefix(name));
+    let mut rests = names
+        .chain(["all", "none", "delay"])
+        .filter_map(|name| part.strip_prefix(name));
     rests.any(|rest| rest.is_empty() || rest.starts_with('-'))
 }

@@ -466,7 +466,7 @@ fn symptoms(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<Failure
         for group in groups {
             let clearest = group.iter().min_by_key(|key| {
                 let seen = &failures[*key];
-                (!seen.clearer.is_empty(), Reverse(seen.failure.runs))
+                (!seen.is_clearest, !seen.clearer.is_empty(), Reverse(seen.failure.runs))
             });
             let is_own = |key: &FailureKey| names_invariant(&key.1) && failures[key].is_clearest;
             let others = group.iter().filter(|key| Some(*key) != clearest && !is_own(key));

@@ -244,6 +244,39 @@ impl AvailabilityCheck<'_> {
         [available, BuiltIn::MinorityFault.property(exercised.required())]
     }
 
+    /// Returns the property that writes succeed within the limit although every link is slow.
+    pub fn on_slow_links(&self, writes: &WriteTimeline) -> Property {
+        let limit = humantime::format_duration(self.limit);
+        let longest = writes
+            .outages
+            .iter()
+            .map(|outage| &outage.span_ns)
+            .max_by_key(|span_ns| length(span_ns));
+        let Some(span_ns) = longest.filter(|span_ns| length(span_ns) > self.limit) else {
+            let is_test = |fault: &&FaultSummary| fault.effective && length(&span_of(fault)) > self.limit;
+            return BuiltIn::SlowLinks.property(Assessment::unrefuted(
+                self.faults.iter().filter(is_test).count(),
+                |nodes| {
+                    format!(
+                        "no outage lasted longer than {limit} while {} had slow links",
+                        nodes.of("node")
+                    )
+                },
+                format!("no link was slow for longer than {limit}; raise --time-limit"),
+            ));
+        };
+
+        let sentence = format!(
+            "{} (the bandwidth explains up to {limit})",
+            describe(span_ns, self.faults)
+        );
+        let mut property = BuiltIn::SlowLinks.property(Assessment::violated(sentence));
+        if let Some(explanation) = self.explanation(span_ns) {
+            make_inconclusive(&mut property, &explanation, "--bandwidth");
+        }
+        property
+    }
+
     fn explanation(&self, span_ns: &Range<u64>) -> Option<String> {
         let stall = self.load.longest_stall(span_ns).unwrap_or_default();
         let stall = (length(span_ns) <= self.limit + stall).then(|| describe_stall(stall));
@@ -361,6 +394,21 @@ mod tests {
             load,
         };
         check.properties(&Activity::of(events).outages)
+    }
+
+    #[test]
+    fn slow_links_excuse_no_outage_beyond_the_bound() {
+        BuiltIn::SlowLinks.assert_both_sides([(3..6, 0..15), (3..9, 0..15), (3..6, 0..3)].map(|(outage, slow)| {
+            let events = history(outage, &[(slow, 3)]);
+            let check = AvailabilityCheck {
+                limit: Duration::from_secs(4),
+                members: 3,
+                events: &events,
+                faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
+                load: &MachineLoad::default(),
+            };
+            check.on_slow_links(&Activity::of(&events).outages)
+        }));
     }
 
     #[test]

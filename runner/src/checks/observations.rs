@@ -69,6 +69,13 @@ pub struct Observations {
 pub use Observations as Observed;
 
 impl Observations {
+    pub(crate) fn have_replicas_diverged(&self) -> bool {
+        self.agreement
+            .as_ref()
+            .is_some_and(|agreement| agreement.difference.is_some())
+            || self.holdings.as_ref().is_some_and(|dumps| dumps.finding(0).is_some())
+    }
+
     /// Adds failures of Tribunal's own parts, and drops the observations that they could explain. Nodes that a broken
     /// switch separates make no progress and do not converge, however correct they are.
     pub(crate) fn add_harness_errors(&mut self, errors: Vec<String>) {

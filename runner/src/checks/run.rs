@@ -9,12 +9,13 @@ use tribunal_nemesis::Coverage;
 use super::activity::Activity;
 use super::agreement::Difference;
 use super::availability::AvailabilityCheck;
-use super::coverage::CoverageAccount;
+use super::coverage::{CoverageAccount, fault_name};
 use super::evidence::Snapshots;
 use super::exercised;
 use super::liveness::{self, STALL_MAX};
 use super::load::MachineLoad;
 use super::observations::{self, FollowerProbe, Measurements, Observations};
+use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
 use crate::config::{CheckResult, History, check, planted};
 use crate::support::grouped;
@@ -82,7 +83,18 @@ impl FinishedRun<'_> {
 
         let mut coverage = Coverage::of(self.schedule, checked.events);
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
-        let Property { verdict, detail, .. } = coverage.property_with(&spec.nemesis.custom_names(), checked.events);
+        let named = faults
+            .iter()
+            .filter(|fault| fault.kind == FaultKind::Recorded)
+            .map(fault_name);
+        let names = spec
+            .nemesis
+            .custom_names()
+            .into_iter()
+            .chain(named)
+            .unique()
+            .collect_vec();
+        let Property { verdict, detail, .. } = coverage.property_with(&names, checked.events);
         let effective = faults.iter().filter(|fault| fault.effective).count();
         let account = CoverageAccount {
             spec,
@@ -204,15 +216,23 @@ impl FinishedRun<'_> {
         });
         let probe = self.measured.followers.as_ref().or(bypassed.as_ref());
         properties.extend(probe.map(|probe| liveness::followers(spec.failover_bound(), probe, seen, events, load)));
-        if let Some(limit) = spec.config.max_outage {
-            let check = AvailabilityCheck {
-                limit,
-                members: spec.members_min().into(),
-                events,
-                faults,
-                load,
-            };
-            properties.extend(check.properties(&checked.activity.outages));
+
+        let outages = &checked.activity.outages;
+        let within = |limit| AvailabilityCheck {
+            limit,
+            members: spec.members_min().into(),
+            events,
+            faults,
+            load,
+        };
+        if let Some(limit) = slow_links::outage_bound(spec) {
+            let progress = within(limit).on_slow_links(outages);
+            if progress.verdict == Outcome::Vacuous {
+                properties.push(BuiltIn::Exercised.property(Assessment::untested(&progress.detail).required()));
+            }
+            properties.push(progress);
+        } else if let Some(limit) = spec.config.max_outage {
+            properties.extend(within(limit).properties(outages));
         }
     }
 

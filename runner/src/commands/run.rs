@@ -27,7 +27,10 @@ impl Test {
     ) -> LocalBoxFuture<'a, Result<(Report, PathBuf), RunError>> {
         // Boxed, so that the run loop is compiled in this crate and not again in each caller's.
         match self.spec.config.crash_test {
-            true => Box::pin(crate::commands::crash::run(self, policy, progress, interrupt)),
+            true => Box::pin(async {
+                let (report, dir, _) = crate::commands::crash::run(self, None, policy, progress, interrupt).await?;
+                Ok((report, dir))
+            }),
             false => Box::pin(run_test(self, policy, progress, interrupt)),
         }
     }

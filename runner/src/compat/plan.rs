@@ -18,7 +18,9 @@ pub use crate::backend::simulation::Simulated;
 use crate::backend::{Backend, Test};
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
-use crate::config::spec::{CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, RunRecord, RunSpec};
+use crate::config::spec::{
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, PileUpSpec, RunRecord, RunSpec,
+};
 use crate::config::{Registry, RunConfig};
 
 /// The plan of a run: all settings that decide what it does. It converts into a [`Test`].
@@ -138,6 +140,7 @@ impl From<&Plan> for Test {
                 upgrade_to: plan.upgrade_to.clone(),
             },
             clients: ClientSpec {
+                pile_ups: PileUpSpec::default(),
                 workload: Arc::new(plan.workload),
                 factory: Arc::new(SystemClient(system.protocol)),
                 count: plan.clients,

@@ -202,6 +202,10 @@ pub(crate) struct SystemTraits {
     pub may_hold_old_data: bool,
     /// True if a command builds the system before each run.
     pub has_build: bool,
+    /// True if a run can add clients of its own to those that the user has asked for.
+    pub takes_extra_clients: bool,
+    /// True if it promises progress on slow links without a system file that says so.
+    pub promises_progress_on_slow_links: bool,
     /// True if the run is a function of its seed, and takes no more real time than it needs to compute.
     pub has_virtual_time: bool,
     /// The id of the property about the final reads.
@@ -240,6 +244,8 @@ impl SystemTraits {
             disk: DiskModel::Real,
             may_hold_old_data: false,
             has_build: false,
+            takes_extra_clients: false,
+            promises_progress_on_slow_links: false,
             has_virtual_time: false,
             final_reads_id: "final-reads",
             draw_schedule: crate::config::nemesis::schedule::draw,

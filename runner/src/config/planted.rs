@@ -1,7 +1,7 @@
 //! What the runner knows about the bugs that `--defect` plants in the bundled store.
 
 #[cfg(feature = "bundled")]
-use tribunal_store::defect::Defect;
+use tribunal_store::defect::{Defect, TimingDefect};
 
 /// Returns the workload that shows the first of these bugs that needs a particular one.
 #[cfg(feature = "bundled")]
@@ -12,13 +12,19 @@ pub(crate) fn workload(names: &[String]) -> Option<&'static str> {
 /// Returns an error if the store has no bug of one of these names.
 #[cfg(feature = "bundled")]
 pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
-    Ok(names.iter().try_for_each(|name| name.parse::<Defect>().map(drop))?)
+    let mut others = names.iter().filter(|name| TimingDefect::named(name).is_none());
+    Ok(others.try_for_each(|name| name.parse::<Defect>().map(drop))?)
 }
 
 /// Returns the commands that find a planted bug.
 #[cfg(feature = "bundled")]
 pub(crate) fn commands(name: &str) -> Option<String> {
-    let (defect, program) = (name.parse::<Defect>().ok()?, crate::support::program::program());
+    let program = crate::support::program::program();
+    if TimingDefect::named(name).is_some() {
+        return Some(format!("`{program} run --defect {name} --bandwidth 64KiB`"));
+    }
+
+    let defect = name.parse::<Defect>().ok()?;
     let copies = match defect {
         Defect::OtherPastKept => " --old-copies",
         _ => "",

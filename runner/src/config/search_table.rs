@@ -98,6 +98,8 @@ struct ToleratesTable {
     data_loss: Option<bool>,
     /// Clocks that drift or jump. Default: false.
     clock_faults: Option<bool>,
+    /// Progress while all links have little bandwidth, as `--bandwidth` checks it. Default: false.
+    slow_links: Option<bool>,
 }
 
 /// The checked table. The default describes a system that tolerates every fair fault.
@@ -108,6 +110,7 @@ pub(crate) struct SearchTable {
     pub nodes: Vec<u16>,
     pub maintenance: Vec<String>,
     pub not_tolerated: BTreeSet<Assumption>,
+    pub tolerates_slow_links: bool,
     pub accepted: Vec<Accepted>,
 }
 
@@ -136,6 +139,7 @@ impl SearchTable {
                 table.maintenance.push(name.get_ref().clone());
             }
             let tolerates = search.tolerates;
+            table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
             let claims = [
                 (Assumption::PowerFailures, tolerates.power_failures.unwrap_or(true)),
                 (Assumption::Corruption, tolerates.corruption.unwrap_or(true)),

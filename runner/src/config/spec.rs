@@ -15,7 +15,7 @@ use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::capabilities::{DiskModel, SystemTraits};
 use crate::config::extensions::Extensions;
-use crate::config::nemesis::trigger_set::TriggerSet;
+use crate::config::nemesis::trigger_set::{KILL, TriggerSet};
 use crate::config::{Check, ClientFactory, Entries, Fault, RunConfig};
 
 /// A run with every name looked up and every default filled in.
@@ -65,6 +65,22 @@ pub(crate) struct ClientSpec {
     pub rate: f64,
     /// In a run that was shrunk, the indices of the operations that each client still issues.
     pub kept_operations: Option<BTreeMap<u32, Vec<u32>>>,
+    pub pile_ups: PileUpSpec,
+}
+
+/// The numbers of extra clients that pile requests up at a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PileUpSpec {
+    /// They send conflicting writes to one node at once.
+    pub racers: u32,
+    /// One for each node, which reads from it just before a pause ends.
+    pub readers: u32,
+}
+
+impl PileUpSpec {
+    pub fn clients(self) -> u32 {
+        self.racers + self.readers
+    }
 }
 
 /// The faults, and how they combine.
@@ -215,10 +231,16 @@ impl RunSpec {
         u32::from(self.cluster.nodes) + u32::from(self.spares())
     }
 
-    /// Returns the number of clients of the whole run: those of the workload, and one for each node in each of the two
-    /// phases after the heal.
+    /// Returns the number of clients of the whole run: those of the workload, one for each node in each of the two phases
+    /// after the heal, and those of the pile-ups.
     pub fn total_clients(&self) -> u32 {
-        self.clients.count + self.nodes_max() * 2
+        self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.clients()
+    }
+
+    /// Returns true if the system promises to survive a kill of all its nodes.
+    pub fn may_kill_all(&self) -> bool {
+        let mut exclusions = self.nemesis.exclusions.iter();
+        !exclusions.any(|exclusion| exclusion.applies_to(&KILL))
     }
 
     /// Returns the time within which the followers must take over from a paused leader.

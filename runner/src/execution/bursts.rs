@@ -1,15 +1,17 @@
 //! The shape of the load over time. Some bugs need a moment without requests, because the next write repairs the damage.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use tribunal_history::NodeId;
 
 use crate::config::settings::values::LoadShape;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
+use crate::support::threads::lock;
 
 /// Time from the start of one burst to the start of the next, in milliseconds.
 const PERIODS_MS: Range<u64> = 1_500..4_000;
@@ -17,11 +19,12 @@ const PERIODS_MS: Range<u64> = 1_500..4_000;
 /// The share of each period in which the clients send requests.
 const BURST_SHARE: f64 = 2.0 / 3.0;
 
-/// Tells the clients of a run when to pause.
+/// Tells the clients of a run when to pause, and when a paused node is about to continue.
 pub(crate) struct LoadControl {
     recorder: Recorder,
     period_ms: Option<u64>,
-    paused_until_ms: AtomicU64,
+    is_resting: AtomicBool,
+    resuming: Mutex<Vec<NodeId>>,
     /// False if outages are checked, because a pause would count as one.
     may_pause: bool,
 }
@@ -32,7 +35,8 @@ impl LoadControl {
         Self {
             recorder: recorder.clone(),
             period_ms: has_bursts.then(|| ChaCha8Rng::seed_from_u64(spec.seed).random_range(PERIODS_MS)),
-            paused_until_ms: AtomicU64::new(0),
+            is_resting: AtomicBool::new(false),
+            resuming: Mutex::default(),
             may_pause: spec.config.max_outage.is_none(),
         }
     }
@@ -42,16 +46,24 @@ impl LoadControl {
         self.period_ms.map_or(mean, |_| mean / BURST_SHARE)
     }
 
-    /// Pauses the clients from now on. The pause ends without another call, so no error can leave the clients paused.
-    pub fn pause_for(&self, time: Duration) {
-        let until = self.recorder.elapsed() + time;
-        self.paused_until_ms.store(until.as_millis() as u64, Ordering::Relaxed);
+    /// Pauses the clients, or lets them continue.
+    pub fn set_resting(&self, is_resting: bool) {
+        self.is_resting.store(is_resting, Ordering::Relaxed);
+    }
+
+    /// Announces that the pause of these nodes is about to end.
+    pub fn announce_resume(&self, nodes: &[NodeId]) {
+        *lock(&self.resuming) = nodes.to_vec();
+    }
+
+    /// Returns the nodes of the latest announcement, once.
+    pub fn take_resuming(&self) -> Vec<NodeId> {
+        std::mem::take(&mut lock(&self.resuming))
     }
 
     pub fn is_paused(&self) -> bool {
         let now = self.recorder.elapsed().as_millis() as u64;
         let is_between_bursts = |period: u64| (now % period) as f64 >= period as f64 * BURST_SHARE;
-        self.may_pause && now < self.paused_until_ms.load(Ordering::Relaxed)
-            || self.period_ms.is_some_and(is_between_bursts)
+        self.may_pause && self.is_resting.load(Ordering::Relaxed) || self.period_ms.is_some_and(is_between_bursts)
     }
 }

@@ -6,21 +6,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use tribunal_env::AsyncRuntime as _;
 use tribunal_history::{Fault as Scheduled, FaultKind, NodeId, Select, Step};
 use tribunal_nemesis::triggers::Triggers;
 use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target, fault_name};
-use tribunal_world_process::Harness;
+use tribunal_world_process::{Harness, ToolRuntime};
 
 use crate::config::fault::injection::{Action, Injection};
 use crate::config::spec::{NemesisSpec, RunSpec};
 use crate::config::{Fault, Node};
+use crate::execution::bursts::LoadControl;
 use crate::support::threads::blocking;
+
+/// Time for the reads of a pile-up to reach a paused node.
+const PILE_UP_TIME: Duration = Duration::from_millis(30);
 
 /// A world's target that looks each fault up in the registry, and respects the run's exclusions.
 pub(crate) struct RegistryTarget<T> {
     world: T,
     nemesis: NemesisSpec,
     triggers: Option<Arc<dyn Triggers>>,
+    /// Present if clients wait for the end of a pause.
+    load: Option<Arc<LoadControl>>,
     nodes: BTreeMap<NodeId, Node>,
     seed: u64,
     /// The names of the custom faults that are requests to the store. Other faults may hit their nodes meanwhile.
@@ -45,11 +52,13 @@ impl<T: Target> RegistryTarget<T> {
         spec: &RunSpec,
         nodes: impl Iterator<Item = Node>,
         triggers: Option<Arc<dyn Triggers>>,
+        load: &Arc<LoadControl>,
     ) -> Self {
         Self {
             world,
             nemesis: spec.nemesis.clone(),
             triggers,
+            load: (spec.clients.pile_ups.readers > 0).then(|| Arc::clone(load)),
             nodes: nodes.map(|node| (node.id(), node)).collect(),
             seed: spec.seed,
             maintenance: spec.checks.extensions.search.maintenance.clone(),
@@ -230,6 +239,10 @@ impl<T: Target> Target for RegistryTarget<T> {
     }
 
     async fn stop(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
+        if let Some(load) = self.load.as_ref().filter(|_| scheduled.kind() == FaultKind::Pause) {
+            load.announce_resume(targets);
+            ToolRuntime::sleep(PILE_UP_TIME).await;
+        }
         match self.position(scheduled, targets) {
             Some(index) => self.undo(index).await,
             None => Ok(()),

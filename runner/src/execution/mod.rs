@@ -8,6 +8,7 @@ pub(crate) mod phases;
 mod progress;
 pub mod recorder;
 pub(crate) mod timing;
+pub(crate) mod tour;
 pub(crate) mod triggers;
 
 use std::sync::Arc;

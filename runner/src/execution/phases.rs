@@ -1,6 +1,8 @@
 //! The phases of a run on a started cluster, in any world: safety under faults, heal, liveness, final reads.
 
 mod followers;
+mod pile_ups;
+mod restart;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -13,12 +15,17 @@ use tribunal_checker::convergence;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
 use tribunal_nemesis::drive::{NemesisResult, drive_with};
-use tribunal_workload::{Client as _, ClientIndex, Generator, Recorder as _, RegisterSettings, Settings, Worker};
+use tribunal_workload::{
+    Client as _, ClientIndex, Generator, NodeReads, Recorder as _, RegisterSettings, Settings, Worker,
+};
 use tribunal_world::{TaskLost, World};
-use tribunal_world_process::Harness;
+use tribunal_world_process::{Cluster, Harness};
 
+#[cfg(feature = "bundled")]
+pub(crate) use self::restart::FINAL_RESTART;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
 use crate::checks::observations::{FollowerProbe, Observations};
+use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::{RunSpec, TimingBounds};
 use crate::execution::bursts::LoadControl;
@@ -47,6 +54,8 @@ pub(crate) struct Phases<'a, W> {
     pub progress: &'a dyn Progress,
     /// Pauses the clients; without it, the load is steady.
     pub load: Option<Arc<LoadControl>>,
+    /// The cluster, if it consists of processes that may have a command to dump their data.
+    pub cluster: Option<&'a Cluster>,
 }
 
 impl<'a, W: World> Phases<'a, W> {
@@ -59,6 +68,7 @@ impl<'a, W: World> Phases<'a, W> {
             ends_workload: run.ends_workload,
             progress: run.progress,
             load: Some(Arc::new(LoadControl::new(run.spec, run.recorder))),
+            cluster: None,
         }
     }
 
@@ -72,6 +82,9 @@ impl<'a, W: World> Phases<'a, W> {
         } else {
             self.liveness(seen).await
         };
+        if self.spec.config.final_restart && !self.has_workload_ended() {
+            self.final_restart(&keys, seen).await;
+        }
         if !self.stopped() {
             self.final_reads(keys, seen).await;
         }
@@ -110,7 +123,6 @@ impl<'a, W: World> Phases<'a, W> {
     /// Reads each key through each node, and compares the replicas.
     async fn final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
-        let bound = self.spec.checks.liveness_bound;
         let clock = self.world.env().clock();
         let converging = self
             .spec
@@ -130,20 +142,44 @@ impl<'a, W: World> Phases<'a, W> {
         }
         self.progress.stage(Stage::FinalReads);
         self.begin(Phase::FinalReads);
+        seen.final_reads = Some(self.read_on_each_node(keys, true, seen).await);
+        self.compare_replicas(seen).await;
+    }
+
+    async fn read_on_each_node(
+        &self,
+        keys: BTreeSet<String>,
+        is_final: bool,
+        seen: &mut Observations,
+    ) -> Vec<NodeReads> {
+        let bound = self.spec.checks.liveness_bound;
         let first = self.spec.clients.count + self.spec.nodes_max();
         let reads = self.on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
+            if !is_final {
+                state.process = state.recorder.new_process();
+            }
             async move {
                 let (worker, generator) = state.work();
                 tribunal_workload::final_reads(worker, generator, &keys, bound).await
             }
         });
-        let reads = reads.await;
-        seen.final_reads = Some(reads);
-        if self.spec.system.replica_comparison == ReplicaComparison::Never || self.has_workload_ended() {
+        reads.await
+    }
+
+    /// Compares the replicas while there are no writes.
+    async fn compare_replicas(&self, seen: &mut Observations) {
+        if self.has_workload_ended() {
             return;
         }
-        // There are no writes from here on.
+        let bound = self.spec.checks.liveness_bound;
+        if let Some(cluster) = self.cluster.filter(|_| !seen.have_replicas_diverged()) {
+            seen.holdings = NodeDumps::at_rest(cluster, bound).await;
+        }
+        if self.spec.system.replica_comparison == ReplicaComparison::Never {
+            return;
+        }
+
         let mut rest = Agreement::default();
         self.members(self.spec.config.op_timeout())
             .rest(self.world.env(), bound, &mut rest)
@@ -228,15 +264,22 @@ impl<'a, W: World> Phases<'a, W> {
         let watching = is_watched.then(|| self.watch(&over));
         let mut target = self.world.target();
         let env = self.world.env();
-        let driven = match &extended {
-            Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
-            None => tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await,
+        let faults_and_workload = async {
+            let driven = match &extended {
+                Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
+                None => {
+                    tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
+                }
+            };
+            let mut keys = BTreeSet::new();
+            for report in join(tasks, seen).await {
+                keys.extend(report.keys);
+            }
+            over.store(true, Ordering::SeqCst);
+            (driven, keys)
         };
-        let mut keys = BTreeSet::new();
-        for report in join(tasks, seen).await {
-            keys.extend(report.keys);
-        }
-        over.store(true, Ordering::SeqCst);
+        let ((driven, mut keys), raced) = futures_util::future::join(faults_and_workload, self.pile_up(&over)).await;
+        keys.extend(raced);
         if let Some(watching) = watching {
             seen.agreement = join(vec![watching], seen).await.pop();
         }

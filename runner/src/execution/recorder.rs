@@ -17,8 +17,8 @@ use tribunal_checker::online::{Follow, Violation};
 use tribunal_env::Clock;
 use tribunal_history::jsonl::Writer;
 use tribunal_history::{
-    Completion as Recorded, Event, Fault, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent,
-    NodeId, NodeState, Phase, PhaseEvent, ProcessId, Seq, Term, Value,
+    Completion as Recorded, Event, Fault, FaultKind, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent,
+    NodeEvent, NodeId, NodeState, Phase, PhaseEvent, ProcessId, Seq, Term, Value,
 };
 use tribunal_nemesis::NemesisRecorder;
 use tribunal_workload::{Completion, Recorder as WorkloadRecorder};
@@ -26,6 +26,9 @@ use tribunal_world::ClusterRecorder;
 
 use crate::support::nanos;
 use crate::support::threads::lock;
+
+/// The first number for faults that the nemesis does not inject, far above those that it uses.
+const UNSCHEDULED_STEP_MIN: u32 = 1_000_000_000;
 
 /// Records the history of a run. Clones write to the same history.
 #[derive(Clone)]
@@ -61,6 +64,10 @@ struct RecordingState {
     /// The nodes that have been started and are not ready yet.
     starting: BTreeSet<NodeId>,
     first_start: Option<Duration>,
+    acknowledged_writes: u64,
+    /// The kind of each active fault, by its step.
+    active_faults: BTreeMap<u32, FaultKind>,
+    unscheduled_steps: u32,
 }
 
 /// Checks the history while it is recorded.
@@ -220,6 +227,21 @@ impl Recorder {
         self.lock().acknowledged.contains_key(&node)
     }
 
+    pub(crate) fn acknowledged_writes(&self) -> u64 {
+        self.lock().acknowledged_writes
+    }
+
+    pub(crate) fn active_faults(&self) -> Vec<FaultKind> {
+        self.lock().active_faults.values().copied().collect()
+    }
+
+    /// Returns a new step number for a fault that the nemesis does not inject.
+    pub(crate) fn unscheduled_step(&self) -> u32 {
+        let mut state = self.lock();
+        state.unscheduled_steps += 1;
+        UNSCHEDULED_STEP_MIN + state.unscheduled_steps
+    }
+
     /// Returns true if a node has been started and is not ready yet.
     pub(crate) fn has_starting_node(&self) -> bool {
         !self.lock().starting.is_empty()
@@ -336,6 +358,7 @@ impl WorkloadRecorder for Recorder {
 
     fn write_acknowledged(&self, node: NodeId, began: Duration) {
         let mut state = self.lock();
+        state.acknowledged_writes += 1;
         let latest = state.acknowledged.entry(node).or_default();
         *latest = began.max(*latest);
     }
@@ -350,6 +373,11 @@ impl WorkloadRecorder for Recorder {
 
 impl NemesisRecorder for Recorder {
     fn nemesis(&self, step: u32, action: NemesisAction, fault: &Fault, nodes: &[NodeId], detail: &str) {
+        match action {
+            NemesisAction::Start => _ = self.lock().active_faults.insert(step, fault.kind()),
+            NemesisAction::Stop => _ = self.lock().active_faults.remove(&step),
+            NemesisAction::Effective | NemesisAction::NoEffect | NemesisAction::Error => {}
+        }
         self.add(|seq, time_ns, counts| {
             match action {
                 NemesisAction::Start => {

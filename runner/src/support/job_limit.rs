@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use super::cpu_usage::CpuUsage;
+
 /// Time over which the load is measured. A test that has just started shows in the next measurement.
 const WINDOW: Duration = Duration::from_secs(2);
 
@@ -19,14 +21,7 @@ const JOBS_PER_CORE: usize = 4;
 pub(crate) struct JobLimit {
     jobs: usize,
     measured: Instant,
-    ticks: Option<CpuTicks>,
-}
-
-#[derive(Clone, Copy)]
-struct CpuTicks {
-    /// Includes the time of processes with a low priority, which yield to a cluster.
-    idle: u64,
-    all: u64,
+    usage: Option<CpuUsage>,
 }
 
 impl JobLimit {
@@ -34,17 +29,16 @@ impl JobLimit {
         Self {
             jobs: 1,
             measured: Instant::now(),
-            ticks: cpu_ticks(),
+            usage: CpuUsage::now(),
         }
     }
 
     /// Returns the current limit, given the number of tests in progress. It stays 1 if `/proc` cannot be read.
     pub fn current(&mut self, running: usize) -> usize {
         if self.measured.elapsed() >= WINDOW {
-            let now = cpu_ticks();
-            if let Some((before, now)) = self.ticks.zip(now) {
-                let idle =
-                    now.idle.saturating_sub(before.idle) as f64 / now.all.saturating_sub(before.all).max(1) as f64;
+            let now = CpuUsage::now();
+            if let Some((before, now)) = self.usage.as_ref().zip(now.as_ref()) {
+                let idle = now.idle_share_since(before, self.measured.elapsed());
                 let idle = if available_kib() < Some(MEMORY_MIN_KIB) {
                     0.0
                 } else {
@@ -52,7 +46,8 @@ impl JobLimit {
                 };
                 self.jobs = adjusted(self.jobs, running, idle).min(JOBS_PER_CORE * crate::support::threads::cores());
             }
-            (self.ticks, self.measured) = (now, Instant::now());
+            self.usage = now;
+            self.measured = Instant::now();
         }
         self.jobs
     }
@@ -65,19 +60,6 @@ fn adjusted(jobs: usize, running: usize, idle: f64) -> usize {
         _ if idle < IDLE_MIN / 2.0 => jobs.min(running.saturating_sub(1)).max(1),
         _ => jobs.min(running).max(1),
     }
-}
-
-fn cpu_ticks() -> Option<CpuTicks> {
-    let text = std::fs::read_to_string("/proc/stat").ok()?;
-    let fields = text.lines().next()?.split_whitespace().skip(1).take(8);
-    let ticks: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
-    let [_, nice, _, idle, waiting, ..] = ticks[..] else {
-        return None;
-    };
-    Some(CpuTicks {
-        idle: nice + idle + waiting,
-        all: ticks.iter().sum(),
-    })
 }
 
 fn available_kib() -> Option<u64> {

@@ -1,5 +1,6 @@
 //! Helpers that know nothing about runs.
 
+mod cpu_usage;
 pub(crate) mod job_limit;
 pub mod program;
 pub mod threads;

@@ -35,6 +35,7 @@ built_in! {
     Recovery: Liveness, "progress-after-heal", "Every node recovers after the faults end";
     Followers: Liveness, "followers", "The followers can take over";
     MaxOutage: Liveness, "max-outage", "The cluster serves while a minority is faulty";
+    SlowLinks: Liveness, "slow-links", "The cluster makes progress on slow links";
     SuccessRate: Liveness, "availability", "Operations succeed";
 
     // The coverage of a run

@@ -59,6 +59,10 @@ pub struct ResultArgs {
 }
 
 impl ResultArgs {
+    pub fn baseline(&self) -> Option<&Path> {
+        self.baseline.as_deref()
+    }
+
     pub fn out(&self) -> Option<&Path> {
         self.out.as_deref()
     }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use clap::builder::Resettable;
 use tribunal_history::campaign::Shard;
 use tribunal_reports::visible;
 use tribunal_runner::RunConfig;
@@ -28,10 +29,13 @@ const LISTED: usize = 30;
 #[command(
     mut_arg("workload", |arg| arg.help("Workloads to draw from, separated by commas [default: all that the system supports]").long_help(None)),
     mut_arg("nemesis", |arg| arg.help("Faults to draw from; see `tribunal list faults` [default: all that the system claims to tolerate]").long_help(None)),
-    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 32s, and more if the system starts slowly]")),
+    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 32s, 90s for a crash test, and more if the system starts slowly]")),
     mut_arg("disk", |arg| arg.help("Whether killing a node loses its unsynced writes: `volatile` or `real` [default: both]")),
     mut_arg("seed", |arg| arg.help("Seed from which the tests are drawn; all shards need the same one [default: random]")),
     mut_arg("fail_fast", |arg| arg.help("End the search at the first violation that is not accepted")),
+    mut_arg("filesystem", |arg| arg.requires(Resettable::Reset).help("The states that crash tests try: `ext4` for those of ext4 and XFS, or `posix` for all that no sync forbids [default: ext4]")),
+    mut_arg("torn_sectors", |arg| arg.requires(Resettable::Reset)),
+    mut_arg("bandwidth", |arg| arg.hide(true)),
     mut_arg("name", |arg| arg.hide(true)),
     mut_arg("no_sensitivity", |arg| arg.hide(true))
 )]
@@ -69,6 +73,9 @@ pub fn run(args: SearchArgs) -> Exit {
         }
         return Ok(0);
     }
+    if let Some(baseline) = args.results.baseline() {
+        search.continue_from(baseline).map_err(usage)?;
+    }
     let finish = FinishArgs::new(args.results, search.runs_dir().to_owned());
     let baseline = finish.baseline().map_err(usage)?;
     let (mut results, earlier) = finish.open(
@@ -84,7 +91,9 @@ pub fn run(args: SearchArgs) -> Exit {
     let path = results.path().display().to_string();
     let (budget, seed) = (humantime::format_duration(args.budget), search.plan().block);
     status!("searching for {budget} with seed {seed}; results go to {path}");
-    let (interrupted, shown, began) = (interrupt::flag()?, ManyRuns::new(None, "test"), Instant::now());
+    let interrupted = interrupt::flag()?;
+    let shown = ManyRuns::within(args.budget, "test");
+    let began = Instant::now();
     search.run(&mut results, &interrupted, &|event| match event {
         SearchEvent::NewFailure(failure) => {
             let seconds = began.elapsed().as_secs();
@@ -101,6 +110,7 @@ pub fn run(args: SearchArgs) -> Exit {
             }
             shown.counts(began.elapsed(), tests, &text);
         }
+        SearchEvent::Running { time_left, test } => shown.time_left(time_left, &visible(test)),
         _ => {}
     })?;
     drop(shown);

@@ -13,6 +13,9 @@ class Bug(Enum):
     # Client requests
     LOCAL_READS = "local-reads"
     EARLY_COMPARE = "early-compare"
+    FOLLOWER_READS = "follower-reads"
+    LEASE_IGNORES_PAUSES = "lease-ignores-pauses"
+    UNLOCKED_COMPARE = "unlocked-compare"
 
     # Files
     NO_FSYNC = "no-fsync"
@@ -25,6 +28,8 @@ class Bug(Enum):
     COMPACT_BEFORE_SNAPSHOT = "compact-before-snapshot"
     SNAPSHOT_NOT_LOADED = "snapshot-not-loaded"
     SNAPSHOT_KEEPS_DELETED = "snapshot-keeps-deleted"
+    OLD_SNAPSHOT_WINS = "old-snapshot-wins"
+    SNAPSHOT_FILE_LACKS_KEYS = "snapshot-file-lacks-keys"
 
     # Catch-up
     TERM_BEFORE_ENTRIES = "term-before-entries"

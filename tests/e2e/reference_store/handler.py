@@ -1,5 +1,8 @@
 """Routes the requests of one connection: to Raft, to the state machine, or on to the leader."""
 
+import os
+import threading
+
 from bugs import Bug
 from machine import READS, WRITES
 from protocol import Connection, Error, Message
@@ -7,6 +10,8 @@ from raft import QUORUM_TIMEOUT, Node, Role
 from snapshotter import Snapshotter
 
 FORWARD_TIMEOUT = QUORUM_TIMEOUT + 0.1
+
+_write_lock = threading.Lock()
 
 
 class Handler:
@@ -37,7 +42,12 @@ class Handler:
                 return Error.MALFORMED.response()
 
     def _route(self, request: Message, may_forward: bool) -> Message:
+        if Bug.UNLOCKED_COMPARE.is_on and self._node.role is Role.LEADER and request["type"] in WRITES:
+            return self._write_in_turn(request)
+
         with self._node.lock:
+            if Bug.FOLLOWER_READS.is_on and request["type"] in READS:
+                return self._node.machine.read(request)
             if self._node.role is Role.LEADER:
                 return self._read(request) if request["type"] in READS else self._write(request)
             leader = self._node.leader
@@ -47,13 +57,30 @@ class Handler:
         return self._peers[leader].call({"type": "forwarded", "request": request})
 
     def _read(self, request: Message) -> Message:
-        if Bug.LOCAL_READS.is_on or self._node.confirm_leadership():
+        has_lease = Bug.LEASE_IGNORES_PAUSES.is_on and self._node.has_lease()
+        if Bug.LOCAL_READS.is_on or has_lease or self._node.confirm_leadership():
             return self._node.machine.read(request)
         return Error.UNAVAILABLE.response()
 
     def _write(self, request: Message) -> Message:
         values = self._node.machine.values
         if Bug.EARLY_COMPARE.is_on and request["type"] == "cas" and values.get(request["key"]) == request["from"]:
-            response = self._node.write({"type": "write", "key": request["key"], "value": request["to"]})
-            return {"type": "cas_ok"} if response["type"] == "write_ok" else response
+            return self._swap_blindly(request)
         return self._node.write(request)
+
+    def _write_in_turn(self, request: Message) -> Message:
+        """Commits one write at a time, but releases the lock between a compare and its write."""
+        node = self._node
+        with _write_lock, node.lock:
+            is_current = node.machine.applied == node.log.last
+            matches = request["type"] == "cas" and node.machine.values.get(request["key"]) == request["from"]
+        os.sched_yield()
+
+        with _write_lock, node.lock:
+            if node.role is not Role.LEADER:
+                return Error.UNAVAILABLE.response()
+            return self._swap_blindly(request) if is_current and matches else node.write(request)
+
+    def _swap_blindly(self, request: Message) -> Message:
+        response = self._node.write({"type": "write", "key": request["key"], "value": request["to"]})
+        return {"type": "cas_ok"} if response["type"] == "write_ok" else response

@@ -14,6 +14,7 @@ from storage import Storage
 # Times are in seconds.
 ELECTION_TIMEOUT = 0.4
 QUORUM_TIMEOUT = 0.8
+LEASE_TIME = 0.08
 
 BACKOFF_MAX = 4
 ENTRIES_PER_MESSAGE = 200
@@ -55,6 +56,9 @@ class Node:
         self.votes: set[str] = set()
         self.followers: dict[str, Progress] = {}
         self.latest_read = 0
+        # A clock that stands still while the process is paused, and the term and the time on it at which a lease ends.
+        self.ticked_time = 0.0
+        self.lease = (0, 0.0)
         # The entries that clients are waiting for, each with its response once it is applied.
         self.responses: dict[Position, Message | None] = {}
 
@@ -132,13 +136,21 @@ class Node:
         self.wake_senders.notify_all()
         read = self.latest_read
         term = self.term
+        asked_at = self.ticked_time
 
         def is_confirmed() -> bool:
             confirmations = 1 + sum(follower.confirmed_read >= read for follower in self.followers.values())
             return confirmations >= self.quorum and self.machine.applied.term == term
 
         self.wake_clients.wait_for(lambda: self.term != term or is_confirmed(), QUORUM_TIMEOUT)
-        return self.term == term and is_confirmed()
+        if self.term != term or not is_confirmed():
+            return False
+        self.lease = (term, asked_at + LEASE_TIME)
+        return True
+
+    def has_lease(self) -> bool:
+        """Returns true if a quorum has confirmed this leader so recently that no other can have been elected."""
+        return (self.term, self.ticked_time) < self.lease
 
     # Commitment
 

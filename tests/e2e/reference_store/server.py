@@ -18,6 +18,7 @@ from storage import Storage
 HEARTBEAT_INTERVAL = 0.1
 PEER_TIMEOUT = 1.0
 RETRY_DELAY = 0.05
+TICK = 0.01
 
 
 def main() -> None:
@@ -32,6 +33,8 @@ def main() -> None:
 
     threading.excepthook = crash
     spawn(snapshotter.run)
+    if bugs.Bug.LEASE_IGNORES_PAUSES.is_on:
+        spawn(count_ticks, node)
     for peer, address in addresses.items():
         spawn(send_to_peer, node, peer, address)
     for address in (peer_address, client_address):
@@ -71,6 +74,12 @@ def run_election_timer(node: Node) -> None:
         time.sleep(min(time_left, ELECTION_TIMEOUT))
         with node.lock:
             node.check_election_deadline()
+
+
+def count_ticks(node: Node) -> None:
+    while True:
+        time.sleep(TICK)
+        node.ticked_time += TICK
 
 
 def spawn(function: Callable[..., None], *arguments: object) -> None:

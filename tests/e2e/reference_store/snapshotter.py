@@ -2,6 +2,7 @@
 
 import threading
 
+from bugs import Bug
 from raft import Node
 
 
@@ -33,6 +34,8 @@ class Snapshotter:
                 if slot >= node.storage.covered.slot:
                     node.storage.publish_snapshot(snapshot, temporary, keep)
                     print(f"took a snapshot at slot {slot}")
+                elif Bug.OLD_SNAPSHOT_WINS.is_on:
+                    node.machine.restore(snapshot)
 
     def _is_due(self) -> bool:
         return self._node.machine.applied.slot - self._node.storage.covered.slot >= self._every

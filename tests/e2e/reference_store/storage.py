@@ -64,6 +64,8 @@ class Storage:
     def stage_snapshot(snapshot: Snapshot, origin: str) -> str:
         """Writes a temporary file and returns its name. Snapshots of different origins can be staged at once."""
         temporary = f"{SNAPSHOT_FILE}.{origin}"
+        if Bug.SNAPSHOT_FILE_LACKS_KEYS.is_on:
+            snapshot = {**snapshot, "values": dict(list(snapshot["values"].items())[::2])}
         records.stage(temporary, snapshot, sync=origin != "received" or not Bug.RECEIVED_SNAPSHOT_NOT_SYNCED.is_on)
         return temporary
 

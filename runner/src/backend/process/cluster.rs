@@ -21,7 +21,6 @@ use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
 use crate::checks::observations::{FollowerProbe, Measurements, Observations};
-use crate::checks::replica_dumps::NodeDumps;
 use crate::config::spec::RunSpec;
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
@@ -84,13 +83,12 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         },
         ..Measurements::default()
     };
-    if !run.is_cut_short() {
-        seen.holdings = NodeDumps::at_rest(&cluster, spec.checks.liveness_bound).await;
-    }
     seen.troubles = cluster.troubles().all();
     seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
     seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
-    if let Err(error) = cluster.shutdown().await {
+    if spec.config.skips_shutdown {
+        drop(cluster);
+    } else if let Err(error) = cluster.shutdown().await {
         let error = format!("the cluster did not shut down cleanly: {error}");
         seen.harness_errors.push(error);
     }
@@ -130,16 +128,26 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
         cluster,
         world: ProcessWorld::new(run.env.clone(), cluster),
         triggers: None,
+        load: Arc::new(LoadControl::new(run.spec, run.recorder)),
     };
     let target = world.target();
-    let load = Arc::new(LoadControl::new(run.spec, run.recorder));
-    let triggers = RunningTriggers::start(run, cluster, &load, |fault, node| target.may_hit(fault, node));
+    let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::handle);
     let followers = match prepare_workload(run.spec).await {
         Ok(()) => {
             let mut phases = Phases::of(run, &world);
-            phases.load = Some(load);
-            phases.run(run.schedule, seen).await
+            phases.load = Some(Arc::clone(&world.load));
+            phases.cluster = Some(cluster);
+            let tour = async {
+                if let Some(triggers) = &triggers {
+                    triggers.run_tour(run, cluster, &world.load).await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                followers = phases.run(run.schedule, seen) => followers,
+                never = tour => never,
+            }
         }
         Err(error) => {
             seen.harness_errors.push(error.to_string());
@@ -173,7 +181,8 @@ async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
 /// Sends the requests of the run again, to find the one that made the replicas diverge.
 pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observations) -> Option<MinimalRepro> {
     let (dir, agreement) = (run.dir.path(), seen.agreement.as_ref()?);
-    let isolates_divergence = run.spec.clients.workload.profile().isolates_divergence;
+    let isolates_divergence =
+        run.spec.clients.workload.profile().isolates_divergence && !run.spec.config.skips_narrowing;
     // The checks read the history next, and report it if that fails.
     if agreement.difference.is_none() || !isolates_divergence || run.recorder.flush().is_err() {
         return None;
@@ -201,6 +210,7 @@ struct TestWorld<'a> {
     cluster: &'a Cluster,
     world: ProcessWorld<'a>,
     triggers: Option<Arc<dyn Triggers>>,
+    load: Arc<LoadControl>,
 }
 
 impl World for TestWorld<'_> {
@@ -222,7 +232,7 @@ impl World for TestWorld<'_> {
 
     fn target(&self) -> Self::Target {
         let nodes = self.cluster.hosts().into_iter().map(|id| Node::of(self.cluster, id));
-        RegistryTarget::new(self.world.target(), self.spec, nodes, self.triggers.clone())
+        RegistryTarget::new(self.world.target(), self.spec, nodes, self.triggers.clone(), &self.load)
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {

@@ -62,6 +62,14 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<Hosts
     local(network)
 }
 
+/// Returns true if all runs of a system use the same servers or the same addresses.
+pub(super) fn runs_collide(system: &System) -> bool {
+    let compose = system.details().ok().and_then(|details| details.compose);
+    system.is_running()
+        || compose.is_some_and(|settings| compose::may_fix_its_subnet(&settings.file))
+        || Survey::of(system).is_ok_and(|survey| survey.is_some())
+}
+
 /// Inspects this machine.
 fn local(requested: Option<NetworkMode>) -> anyhow::Result<Hosts> {
     let (mut network, mut network_fallback) = (requested, None);

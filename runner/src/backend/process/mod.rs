@@ -64,6 +64,8 @@ impl Driver for System {
             Self::Builtin(_) | Self::Etcd(_) => {}
             Self::File(file) => describe_file(file, &mut traits),
         }
+        traits.takes_extra_clients = !traits.is_embedded;
+        traits.promises_progress_on_slow_links = matches!(self, Self::Builtin(_));
         traits
     }
 
@@ -174,6 +176,10 @@ impl Driver for System {
 
     fn run_cluster<'a>(&'a self, run: ActiveRun<'a>) -> LocalBoxFuture<'a, (Observations, Measurements)> {
         Box::pin(cluster::run(self, run))
+    }
+
+    fn runs_collide(&self) -> bool {
+        hosts::runs_collide(self)
     }
 
     fn require_crash_test(&self, nodes: Option<u16>) -> anyhow::Result<()> {

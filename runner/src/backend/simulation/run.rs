@@ -228,6 +228,7 @@ fn simulate(
                 seen.started = true;
                 let phases = Phases {
                     load: None,
+                    cluster: None,
                     spec,
                     world: &world,
                     recorder,

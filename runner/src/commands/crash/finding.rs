@@ -10,6 +10,7 @@ use super::execute::{Execution, Executor};
 use super::recording::CrashState;
 use super::recover::RestartOrder;
 use super::saved::SavedState;
+use super::series::FindingKind;
 use super::symptom::Symptom;
 use super::{explain, picture};
 use crate::verdict::BuiltIn;
@@ -68,6 +69,7 @@ impl FailedState {
 
 /// The failing states that share a cause, with the smallest of them.
 pub(super) struct CrashFinding {
+    pub kind: FindingKind,
     pub symptom: Symptom,
     pub conditions: BTreeSet<Condition>,
     pub states: u64,
@@ -84,6 +86,7 @@ impl CrashFinding {
     /// Creates a finding without files. `when` is a phrase such as `after a crash`, and `cause` a clause for the headline.
     pub fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
         let property = BuiltIn::CrashRecovery.id();
+        let kind = symptom.finding_kind();
         let (effect, mut finding) = match symptom.finding.take() {
             Some(finding) => (symptom.detail.clone(), *finding),
             None => {
@@ -107,6 +110,7 @@ impl CrashFinding {
         let (lead, edges) = finding.sentence.split_at(edges_at);
         finding.sentence = format!("{} {explanation}{edges}", with_short_lists(lead));
         Self {
+            kind,
             symptom,
             conditions: BTreeSet::new(),
             states: 1,

@@ -10,7 +10,7 @@
 //! | `execute`, `nodes`, `client` | one run of the nodes, on recording disks |
 //! | `workload`, `tour`, `recover` | what happens in such a run |
 //! | `recording`, `history` | turn a run into crash states and their histories |
-//! | `queue` | decides which state comes next |
+//! | `queue`, `series` | decide which state comes next, within a test and across tests |
 //! | `search` | the loop of a worker, which also reduces the states that fail |
 //! | `symptom`, `finding`, `explain`, `picture`, `saved` | a failure, its description and its files |
 //! | `results`, `properties`, `report` | the coverage and the verdict |
@@ -32,6 +32,7 @@ mod report;
 mod results;
 mod saved;
 mod search;
+mod series;
 mod symptom;
 mod tour;
 mod workload;
@@ -46,9 +47,10 @@ use tribunal_history::Report;
 use tribunal_reports::shell_word;
 use tribunal_world_process::Harness;
 
+use self::finding::CrashFinding;
 use self::plan::CrashPlan;
-use self::queue::TryCounts;
 use self::results::SearchResults;
+pub(crate) use self::series::{CrashSeries, FindingKind};
 use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
@@ -85,7 +87,8 @@ struct SharedSearch {
     /// The number of workers that may run, and of those that are trying crash states.
     admitted_workers: AtomicUsize,
     recovering_workers: AtomicUsize,
-    tries: TryCounts,
+    series: Arc<CrashSeries>,
+    workers_max: usize,
     results: Mutex<SearchResults>,
 }
 
@@ -128,7 +131,7 @@ impl SharedSearch {
             false => self.admitted_workers.load(Ordering::SeqCst),
         };
         let numbers = AtomicUsize::new(0);
-        on_threads(count, || {
+        on_threads(count.min(self.workers_max), || {
             let number = numbers.fetch_add(1, Ordering::SeqCst);
 
             // The first worker builds the system while the others wait.
@@ -164,13 +167,15 @@ impl SharedSearch {
     }
 }
 
-/// Runs a crash test, and writes its report.
+/// Runs a crash test, writes its report, and also returns the kind of each finding. A test of a series has one worker,
+/// since its caller decides how many clusters run at once.
 pub(crate) async fn run(
     test: &Test,
+    series: Option<Arc<CrashSeries>>,
     policy: &ExitPolicy,
     progress: &dyn Progress,
     mut interrupt: BoxFuture<'static, ()>,
-) -> Result<(Report, PathBuf), RunError> {
+) -> Result<(Report, PathBuf, Vec<FindingKind>), RunError> {
     let (dir, _, digests) = files::begin(test)?;
     let plan = CrashPlan::of(&test.spec);
     let obstacle = plan.obstacle(&test.spec);
@@ -185,7 +190,8 @@ pub(crate) async fn run(
         // A worker waits for its nodes for at least a third of the time.
         admitted_workers: AtomicUsize::new((cores() * 3).div_ceil(2)),
         recovering_workers: AtomicUsize::new(0),
-        tries: TryCounts::default(),
+        workers_max: if series.is_some() { 1 } else { usize::MAX },
+        series: series.unwrap_or_default(),
         results: Mutex::new(SearchResults {
             obstacle,
             ..SearchResults::default()
@@ -223,7 +229,11 @@ pub(crate) async fn run(
     }
     progress.stage(Stage::Report);
     digests.end()?;
-    let results = std::mem::take(&mut *lock(&shared.results));
+    let mut results = std::mem::take(&mut *lock(&shared.results));
+    results.findings.sort_by_key(CrashFinding::rank);
+    let kinds = results.findings.iter().map(|finding| finding.kind.clone()).collect();
+    lock(&shared.series.symptoms).extend(results.findings.iter().map(|finding| finding.symptom.clone()));
+
     // The logs explain a node that did not start or has exited.
     if !shared.harness.has_failed() && results.unprovoked_exit.is_none() {
         let workers = dir.path().join(WORKERS_DIR);
@@ -235,5 +245,5 @@ pub(crate) async fn run(
         }
     }
     let report = report::write(&shared, results, &dir, policy, is_interrupted)?;
-    Ok((report, dir.path().to_owned()))
+    Ok((report, dir.path().to_owned(), kinds))
 }

@@ -1,11 +1,12 @@
 //! What a crash test may do to a system, according to its settings and its promises.
 
 use itertools::Itertools as _;
-use tribunal_history::{Fault, FaultKind, NodeId, Select};
+use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::Level;
 
 use super::recover::RestartOrder;
 use crate::config::capabilities::Leadership;
+use crate::config::nemesis::trigger_set::KILL;
 use crate::config::search_table::Assumption;
 use crate::config::spec::RunSpec;
 
@@ -14,8 +15,6 @@ const QUORUMS_MAX: usize = 6;
 
 /// Limits the memory of a recording, and the time that the check of each state takes.
 const SCALE_MAX: u64 = 20;
-
-pub(super) const KILL: Fault = Fault::Kill { select: Select::All };
 
 pub(super) struct CrashPlan {
     pub is_cluster: bool,
@@ -73,14 +72,6 @@ impl CrashPlan {
             (true, true) => format!("at level {level}, with torn sectors"),
         }
     }
-}
-
-/// Returns true unless the system file lists its faults, and leaves out this kind.
-pub(super) fn is_listed(spec: &RunSpec, kind: FaultKind) -> bool {
-    let list = spec.checks.extensions.nemesis.faults.as_deref().unwrap_or("all");
-    list.split(',')
-        .map(str::trim)
-        .any(|name| name == "all" || kind.selectors().contains(&name))
 }
 
 /// The nodes of a cluster, by their part in a crash.

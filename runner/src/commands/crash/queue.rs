@@ -56,6 +56,24 @@ impl TryCounts {
         Counter(Arc::clone(lock(&self.0).entry(name).or_default()))
     }
 
+    #[cfg(feature = "bundled")]
+    pub fn nonzero(&self) -> BTreeMap<String, u64> {
+        let counters = lock(&self.0);
+        let counts = counters
+            .iter()
+            .map(|(name, tries)| (name.clone(), tries.load(Ordering::Relaxed)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    #[cfg(feature = "bundled")]
+    pub fn raise(&self, name: &str, count: u64) {
+        // The count comes from a file, and must not overflow the cost of a class.
+        const INHERITED_MAX: u64 = 1_000;
+        self.counter(name.to_owned())
+            .0
+            .fetch_max(count.min(INHERITED_MAX), Ordering::Relaxed);
+    }
+
     /// Forgets the classes that have neither a try nor a waiting state.
     pub fn prune(&self) {
         let mut counters = lock(&self.0);
@@ -144,7 +162,7 @@ impl StateQueue {
     ) {
         self.has_tour |= !recording.tour.visits.is_empty();
         let positions = sample_positions(recording, &shared.plan, rng);
-        let counter = |name: &str| shared.tries.counter(format!("{:?} {name}", recording.kind));
+        let counter = |name: &str| shared.series.tries.counter(format!("{:?} {name}", recording.kind));
 
         recording.for_each_position(|position, node, model| {
             let Some(around) = positions.get(&position) else { return };

@@ -17,7 +17,8 @@ use super::execute::Execution;
 use super::history::ClientStep;
 use super::nodes::ClusterFiles;
 use super::recover::{Recovery, RestartOrder};
-use super::tour::{TourLog, TourStep, Visit};
+use super::tour::{TourLog, Visit};
+use crate::execution::tour::TourStep;
 
 /// Number of models that a recording keeps of each disk, so that the one at any position takes few operations to rebuild.
 const CHECKPOINTS_MAX: usize = 64;

@@ -20,7 +20,7 @@ use super::client::{CrashClient, generator_count};
 use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
 use super::history::{ClientStep, history};
 use super::nodes::ClusterFiles;
-use super::symptom::Symptom;
+use super::symptom::{DIVERGES, Symptom};
 use crate::checks::agreement::{Agreement, Members};
 use crate::checks::exercised;
 use crate::checks::replica_dumps::NodeDumps;
@@ -287,7 +287,7 @@ pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<bool, Symp
     };
 
     let kind = match property.verdict {
-        Outcome::Fail => "the replicas diverge",
+        Outcome::Fail => DIVERGES,
         Outcome::Unknown => "a replica does not catch up",
         verdict => return Ok(verdict == Outcome::Pass),
     };

@@ -30,7 +30,6 @@ pub(super) fn write(
     is_interrupted: bool,
 ) -> Result<Report, RunError> {
     let spec = &shared.test.spec;
-    results.findings.sort_by_key(CrashFinding::rank);
     for (number, finding) in (1..).zip(&mut results.findings) {
         let directory = dir.path().join(format!("findings/{number}"));
         save(finding, &directory).map_err(RunError::write(directory))?;

@@ -10,7 +10,8 @@ use super::history::history;
 use super::plan::CrashPlan;
 use super::queue::fair_positions;
 use super::recording::{CrashKind, Recording};
-use super::tour::{Miss, StepCoverage, TourLog, Visit};
+use super::tour::{StepCoverage, TourLog, Visit};
+use crate::execution::tour::Miss;
 
 #[derive(Default)]
 pub(super) struct SearchResults {

@@ -81,7 +81,7 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
         };
         worker.search(&script, states_max, is_required).await?;
 
-        shared.tries.prune();
+        shared.series.tries.prune();
         if !shared.is_stopped() {
             // The end of the test tries again, and reports an error.
             let _ = std::fs::remove_dir_all(dir);

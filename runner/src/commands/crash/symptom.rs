@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::Finding;
+use tribunal_history::{Finding, NodeId};
 
+use super::series::FindingKind;
 use crate::verdict::headline;
 
 pub(super) const EXITS: &str = "the node exits";
+pub(super) const DIVERGES: &str = "the replicas diverge";
 pub(super) const FLOODS_DISK: &str = "the node floods its disk";
 pub(super) const BREAKS_PROTOCOL: &str = "the client does not follow the protocol";
 
@@ -67,6 +69,21 @@ impl Symptom {
         let mut symptom = Self::new(finding.class.title(), &headline::of_finding(&finding));
         symptom.finding = Some(Box::new(finding));
         symptom
+    }
+
+    pub fn finding_kind(&self) -> FindingKind {
+        match (&self.finding, self.kind.as_str()) {
+            (Some(finding), _) => FindingKind::History(finding.property.clone()),
+            (None, EXITS) => {
+                let after_node = self
+                    .detail
+                    .split_once(": ")
+                    .filter(|(node, _)| node.parse::<NodeId>().is_ok());
+                FindingKind::Exit(after_node.map_or(&*self.detail, |(_, rest)| rest).to_owned())
+            }
+            (None, DIVERGES) => FindingKind::Divergence,
+            (None, kind) => FindingKind::Other(format!("{kind} {}", self.signature)),
+        }
     }
 
     pub fn is_like(&self, other: &Self) -> bool {

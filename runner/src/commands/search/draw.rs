@@ -12,7 +12,7 @@ use tribunal_world_process::DiskMode;
 
 use super::aim;
 use super::required::Exercised;
-use super::space::{FaultChoice, SearchSpace};
+use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
 use crate::backend::Test;
 use crate::config::capabilities::Defaults;
 use crate::config::resolve::Selection;
@@ -23,6 +23,9 @@ use crate::config::{Registry, RunConfig};
 
 /// Length of a test in which each of the default faults has a turn.
 const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
+
+/// Length of a crash test of a cluster: one tour, and four times as long for its states.
+const CRASH_TEST_TIME_LIMIT: Duration = Duration::from_secs(90);
 
 /// Number of operations that must succeed in a test with triggers.
 const TRIGGERED_OK_MIN: u64 = 40;
@@ -36,6 +39,8 @@ const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum TestFeature {
     Workload(String),
     Fault(String),
+    FinalRestart,
+    CrashTest,
     Trigger(String),
     /// A setting of the system, as `NAME=VALUE`.
     Setting(String),
@@ -48,6 +53,14 @@ pub(super) struct TestSettings {
     pub config: RunConfig,
     /// Each as `NAME=VALUE`.
     pub options: Vec<String>,
+}
+
+/// Returns the workload among the features of a test.
+pub(super) fn workload_of(features: &BTreeSet<TestFeature>) -> &str {
+    match features.first() {
+        Some(TestFeature::Workload(name)) => name,
+        _ => "",
+    }
 }
 
 /// A test of the search.
@@ -65,14 +78,20 @@ impl SearchSpace {
     pub fn draw(&self, case: usize, seed: u64) -> TestSettings {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(case as u64);
+        let choice = &self.strategies[case].faults;
         let mut config = self.plain_config(case, seed);
+
         // The choices that matter most take turns, so that a short search reaches each of them.
         let round = seed / self.shards;
         let turn = (round + case as u64) % self.workloads.len() as u64;
-        let choice = &self.strategies[case].faults;
-        // The first workload is the system's usual one. Aimed faults are too rare to be spread over all workloads.
-        let is_aimed = choice.is_aimed() && rng.random_bool(0.4);
-        config.workload = Some(self.workloads[if is_aimed { 0 } else { turn as usize }].clone());
+        let is_usual = rng.random_bool(choice.usual_workload_chance());
+        config.workload = Some(self.workloads[if is_usual { 0 } else { turn as usize }].clone());
+        match choice {
+            FaultChoice::CrashTest => return self.draw_crash_test(config, round),
+            FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
+            _ => {}
+        }
+
         self.draw_faults(&mut config, choice, round, rng);
         if self.base.time_limit.is_none() {
             config.time_limit = config.time_limit.max(Some(self.strategies[case].time_limit_min));
@@ -82,18 +101,55 @@ impl SearchSpace {
         TestSettings { config, options }
     }
 
-    fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
+    pub fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
+        let strategy = &self.strategies[case];
+        let is_crash_test = matches!(strategy.faults, FaultChoice::CrashTest);
+        let given = if is_crash_test { &self.crash_test } else { &self.base };
         RunConfig {
-            name: self.strategies[case].name.clone(),
-            fail_fast: true,
+            name: strategy.name.clone(),
+            // The states of a crash test are independent, so one failure does not spoil the others.
+            fail_fast: !is_crash_test || given.fail_fast,
             no_sensitivity: true,
-            ..self.base.with_seed(seed)
+            skips_shutdown: true,
+            ..given.with_seed(seed)
         }
     }
 
-    /// Returns a test like a default run, with the faults and the workload that a pass still needs.
+    /// A crash test varies the system's settings on its own, for each tour.
+    fn draw_crash_test(&self, mut config: RunConfig, round: u64) -> TestSettings {
+        // Replicas hide what one node loses, and one node recovers many times faster.
+        let may_be_alone = self.base.nodes.is_none() && (self.takes_etcd_flags || self.table.nodes.contains(&1));
+        if may_be_alone && round % 4 == 2 && !self.forbidden.contains(&Assumption::PowerFailures) {
+            config.nodes = Some(1);
+        }
+        if config.nodes == Some(1) {
+            config.filesystem.get_or_insert_with(|| "ext4".to_owned());
+            config.time_limit.get_or_insert(CRASH_TEST_TIME_MIN);
+        }
+        config.time_limit.get_or_insert(CRASH_TEST_TIME_LIMIT);
+        TestSettings {
+            config,
+            options: Vec::new(),
+        }
+    }
+
+    /// The largest value takes one or two seconds to transmit, which is longer than most fixed deadlines.
+    fn draw_slow_links(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
+        let bandwidth = u64::from(self.value_bytes_max) / pick(rng, &[1, 2]);
+        config.bandwidth = Some(bandwidth.max(32 << 10));
+        config.nemesis = Some("none".to_owned());
+        if self.varies_disk {
+            config.disk = Some(DiskMode::Real.name().to_owned());
+        }
+        TestSettings {
+            config,
+            options: Vec::new(),
+        }
+    }
+
+    /// Returns a test with the faults and the workload that a pass still needs. The first one is like a default run.
     pub fn broad(&self, case: usize, seed: u64, exercised: &Exercised) -> TestSettings {
-        let mut faults = BTreeSet::new();
+        let mut faults = BTreeSet::from_iter(self.usual_faults.iter().filter(|_| exercised.is_empty()));
         for names in self.required.missing_faults(exercised).into_values() {
             let mut possible = names.iter().filter(|name| self.faults.contains(name));
             let usual = possible
@@ -118,6 +174,7 @@ impl SearchSpace {
             };
             config.disk = Some(disk.name().to_owned());
         }
+        config.final_restart |= self.survives_restart;
         config.nemesis = Some(fault_list(faults.into_iter()));
         TestSettings {
             config,
@@ -142,8 +199,10 @@ impl SearchSpace {
                 config.overlap = config.overlap.or(pick(rng, &[None, Some(2), Some(2), Some(3)]));
                 core.choose(rng).cloned().into_iter().chain(others).collect()
             }
-            FaultChoice::Trigger(trigger) => {
-                config.trigger = vec![(*trigger).to_owned()];
+            FaultChoice::CrashPoints | FaultChoice::Tour { .. } | FaultChoice::CrashTest | FaultChoice::SlowLinks => {
+                config
+                    .trigger
+                    .extend(choice.triggers().iter().copied().map(str::to_owned));
                 Vec::new()
             }
             FaultChoice::OneTrigger => {
@@ -156,11 +215,11 @@ impl SearchSpace {
             FaultChoice::Fixed(list) => vec![list.clone()],
         };
         let is_scheduled = matches!(choice, FaultChoice::Subset(_) | FaultChoice::Mixed);
-        if !matches!(choice, FaultChoice::Fixed(_)) && rng.random_bool(0.5) {
+        if !matches!(choice, FaultChoice::Fixed(_) | FaultChoice::Tour { .. }) && rng.random_bool(0.5) {
             let count = pick(rng, &[1, 2, 3]);
             faults.extend(self.maintenance.sample(rng, count).cloned());
         }
-        if let FaultChoice::Trigger(_) | FaultChoice::OneTrigger = choice {
+        if config.trigger != self.base.trigger {
             // Triggers rest while a run is short of operations, and faults matter more here than one test's coverage.
             config.min_ok.get_or_insert(TRIGGERED_OK_MIN);
         }
@@ -178,11 +237,14 @@ impl SearchSpace {
         }
         let seconds = match choice {
             // A scenario takes up to 15 s, and the last one is cut off.
-            FaultChoice::Trigger(_) => pick(rng, &[24, 32]),
+            FaultChoice::CrashPoints | FaultChoice::Tour { .. } => pick(rng, &[24, 32]),
             _ if is_scheduled && config.nemesis_interval.is_some() => pick(rng, &[8, 12, 16]),
             _ => pick(rng, &[12, 20]),
         };
         config.time_limit.get_or_insert(Duration::from_secs(seconds));
+
+        // A few tests do without the restart, since it repairs stale replicas before the final reads.
+        config.final_restart |= self.survives_restart && rng.random_bool(0.85);
         let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
         if self.varies_disk {
             let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.85);
@@ -206,7 +268,12 @@ impl SearchSpace {
         let mut read_share = pick(rng, &[None, None, Some(0.2), Some(0.8)]);
         // Recoveries have two extremes that independent draws would hardly ever combine.
         match rng.random_range(0..10) {
-            _ if !matches!(choice, FaultChoice::Trigger(_) | FaultChoice::OneTrigger) => {}
+            // Only writes move a tour along.
+            _ if matches!(choice, FaultChoice::Tour { .. }) => {
+                rate = pick(rng, &[Some(100.0), None, Some(400.0)]);
+                read_share = Some(0.2);
+            }
+            _ if !matches!(choice, FaultChoice::CrashPoints | FaultChoice::OneTrigger) => {}
             // A node that was away has a large backlog.
             0..3 => (per_node, rate, read_share) = (Some(many), Some(fast), Some(0.2)),
             // A lost write is read before another write replaces it.
@@ -226,6 +293,9 @@ impl SearchSpace {
 
     /// Draws the size and the settings of the cluster, and returns the options of its system file.
     fn draw_cluster(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) -> Vec<String> {
+        if let FaultChoice::Tour { .. } = choice {
+            return self.draw_toured_cluster(config, rng);
+        }
         config.nodes = config.nodes.or(self.table.nodes.choose(rng).copied());
         if self.takes_etcd_flags {
             config.nodes = config.nodes.or(pick(rng, &[Some(1), None, None, None, None, Some(5)]));
@@ -236,28 +306,44 @@ impl SearchSpace {
         }
         // With etcd's own timing, its internal retries fall inside a failover. Scenarios would only get slower.
         let chance = match choice {
-            FaultChoice::Trigger(_) | FaultChoice::OneTrigger => 0.0,
             FaultChoice::Fixed(_) => 0.6,
             FaultChoice::Subset(_) | FaultChoice::Mixed => 0.15,
+            _ => 0.0,
         };
         let is_timed = config.election_timeout.is_some() || config.op_timeout.is_some();
         if self.takes_etcd_flags && !is_timed && rng.random_bool(chance) {
             config.election_timeout = Some(ETCD_ELECTION_TIMEOUT);
             config.op_timeout = Some(ETCD_ELECTION_TIMEOUT * 2);
         }
+        self.draw_settings(config, 0.6, rng)
+    }
+
+    /// A tour needs peers, and gets the most out of frequent snapshots.
+    fn draw_toured_cluster(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) -> Vec<String> {
+        if self.takes_etcd_flags {
+            config.snapshot_count.get_or_insert(pick(rng, &[20, 50]));
+        }
+        if self.takes_catchup_entries {
+            config.snapshot_catchup_entries.get_or_insert(10);
+        }
+        self.draw_settings(config, 0.75, rng)
+    }
+
+    /// Draws etcd's flags, and returns the options of a system file, each with the given chance.
+    fn draw_settings(&self, config: &mut RunConfig, chance: f64, rng: &mut ChaCha8Rng) -> Vec<String> {
         for choices in &self.etcd_flags {
             let flag = choices.choose(rng).filter(|_| rng.random_bool(0.3));
             config.etcd_flag.extend(flag.cloned());
         }
         let options = self.table.options.iter().filter_map(|(name, values)| {
-            let value = values.choose(rng).filter(|_| rng.random_bool(0.6))?;
+            let value = values.choose(rng).filter(|_| rng.random_bool(chance))?;
             Some(format!("{name}={value}"))
         });
         options.collect()
     }
 
     /// Resolves the settings. Returns an error if they do not fit together, or assume more than the system claims.
-    pub fn resolve(&self, case: usize, settings: TestSettings) -> anyhow::Result<DrawnTest> {
+    pub fn resolve(&self, case: usize, mut settings: TestSettings) -> anyhow::Result<DrawnTest> {
         let mut config = settings.config.clone();
         if !settings.options.is_empty() {
             config.system = Some(with_options(config.system(), &settings.options));
@@ -289,11 +375,30 @@ impl SearchSpace {
         features.extend(settings.options.iter().cloned().map(TestFeature::Setting));
         let flags = config.etcd_flag.iter().skip(self.base.etcd_flag.len());
         features.extend(flags.cloned().map(TestFeature::Setting));
-        if config.nodes != self.base.nodes {
+        features.extend(config.final_restart.then_some(TestFeature::FinalRestart));
+        features.extend(config.crash_test.then_some(TestFeature::CrashTest));
+        if let Some(model) = config.consistency.as_ref().filter(|_| self.base.consistency.is_none()) {
+            features.insert(TestFeature::Setting(format!("consistency={model}")));
+        }
+        features.extend(
+            config
+                .bandwidth
+                .map(|bytes| TestFeature::Setting(format!("bandwidth={}KiB", bytes >> 10))),
+        );
+        if Some(spec.cluster.nodes) != self.crash_test.nodes {
             features.insert(TestFeature::Setting(format!("nodes={}", spec.cluster.nodes)));
         }
         let mut assumptions: BTreeSet<_> = kinds.iter().filter_map(|kind| Assumption::of(*kind)).collect();
-        if spec.disk().loses_unsynced_writes() && kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group())) {
+
+        // After a restart of all nodes, a damaged one may be part of the first quorum.
+        let damages_data = !assumptions.is_disjoint(&[Assumption::Corruption, Assumption::DataLoss].into());
+        if damages_data && config.final_restart && !self.base.final_restart {
+            settings.config.final_restart = false;
+            return self.resolve(case, settings);
+        }
+
+        let may_kill = config.final_restart || kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group()));
+        if spec.disk().loses_unsynced_writes() && may_kill {
             assumptions.insert(Assumption::PowerFailures);
         }
         if let Some(assumption) = assumptions.intersection(&self.forbidden).next() {
@@ -312,10 +417,15 @@ impl SearchSpace {
     pub fn features(&self) -> BTreeSet<TestFeature> {
         let mut features: BTreeSet<_> = self.workloads.iter().cloned().map(TestFeature::Workload).collect();
         features.extend(self.faults.iter().cloned().map(TestFeature::Fault));
-        features.extend(self.strategies.iter().filter_map(|strategy| match strategy.faults {
-            FaultChoice::Trigger(trigger) => Some(TestFeature::Trigger(trigger.to_owned())),
-            _ => None,
-        }));
+        for choice in self.strategies.iter().map(|strategy| &strategy.faults) {
+            features.extend(
+                choice
+                    .triggers()
+                    .iter()
+                    .map(|name| TestFeature::Trigger((*name).to_owned())),
+            );
+            features.extend(matches!(choice, FaultChoice::CrashTest).then_some(TestFeature::CrashTest));
+        }
         features.extend(self.etcd_flags.concat().into_iter().map(TestFeature::Setting));
         for (name, values) in &self.table.options {
             features.extend(

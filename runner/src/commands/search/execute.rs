@@ -2,25 +2,31 @@
 #![expect(clippy::disallowed_methods, reason = "the budget of a search is real time")]
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use itertools::Itertools as _;
+use tribunal_history::PropertyClass;
 use tribunal_history::campaign::{CampaignRun, FailingRun, Failure};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{PropertyClass, Report};
 
-use super::draw::{DrawnTest, TestSettings};
+use super::causes::{Causes, Occurrence};
+use super::cutoff::{Cutoff, TimeLimits};
+use super::draw::{DrawnTest, TestSettings, workload_of};
 use super::feedback::TestOrder;
-use super::journal::{Entry, Journal, TestEntry};
+use super::journal::{Entry, Journal, SmallestTest, TestEntry};
 use super::observed::Observed;
-use super::reduce::Reduction;
-use super::{Search, fingerprint, journal};
-use crate::backend::Test;
+use super::perform::{self, Performed};
+use super::reduce::{self, Reduction};
+use super::space::CRASH_TEST_TIME_MIN;
+use super::{Search, journal};
 use crate::batch::folder::RUNS_DIR;
-use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
+use crate::batch::record::{harness_error, remove_empty_case_dirs};
 use crate::batch::results::Results;
 use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::commands::crash::CrashSeries;
 use crate::execution::triggers::PointHistory;
 use crate::support::job_limit::JobLimit;
 use crate::verdict::BuiltIn;
@@ -43,6 +49,12 @@ const DIRS_PER_FAILURE: u32 = 3;
 /// The search gives up if this many tests end with a harness error before any has worked.
 const BROKEN_STARTS_MAX: u64 = 3;
 
+/// Number of crash tests in a row that cannot try any state, after which the search draws no more.
+const OBSTACLES_MAX: u32 = 2;
+
+/// Number of classes of crash states in one line of the journal.
+const CLASSES_PER_LINE: usize = 1_000;
+
 /// Progress of a search.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -58,6 +70,13 @@ pub enum SearchEvent<'a> {
         /// Further tests that have been started to simplify or repeat those failures.
         follow_ups: u32,
     },
+    /// The search goes on. This comes several times a second.
+    Running {
+        /// The rest of the budget.
+        time_left: Duration,
+        /// A few words about the test that was started last.
+        test: &'a str,
+    },
 }
 
 /// A test, with the index of the reduction that asked for it, if one did.
@@ -72,8 +91,14 @@ struct SearchSource<'a> {
     /// The crash points that this process has written to the journal.
     journaled_points: BTreeMap<String, bool>,
     reductions: Vec<Reduction>,
-    /// The number of tests that each failure occurred in.
+    series: Arc<CrashSeries>,
+    journaled_states: BTreeMap<String, u64>,
+    /// The number of crash tests in a row that could not try any state.
+    obstacles: u32,
+    causes: Causes,
+    /// The number of tests with each occurrence, apart from those in which it was a symptom of another.
     seen: BTreeMap<String, u32>,
+    current_test: String,
     /// What the tests took besides their time limits.
     overheads: Vec<Duration>,
     began: Instant,
@@ -83,6 +108,8 @@ struct SearchSource<'a> {
     /// Numbers of tests that this process has started.
     drawn: u32,
     follow_ups: u32,
+    /// `None` if the number of jobs follows the machine's load.
+    jobs: Option<usize>,
     limit: JobLimit,
 }
 
@@ -99,20 +126,17 @@ impl Search {
         on_event: &dyn Fn(SearchEvent<'_>),
     ) -> anyhow::Result<()> {
         let dir = results.path().to_owned();
-        let entries = journal::read(&dir)?.unwrap_or_default().into_iter();
-        let earlier: Vec<TestEntry> = entries
-            .filter_map(|entry| match entry {
-                Entry::Test(test) => Some(test),
-                _ => None,
-            })
-            .collect();
+        let entries = journal::read(&dir)?.unwrap_or_default();
+        let earlier = entries.iter().filter_map(|entry| match entry {
+            Entry::Test(test) => Some(test.clone()),
+            _ => None,
+        });
+        let earlier = earlier.collect_vec();
         let mut journal = Journal::open(&dir)?;
         journal.append(Entry::Space(self.space.features()))?;
         journal.append(Entry::Required(self.space.required.clone()))?;
-        let mut seen = BTreeMap::new();
-        for id in earlier.iter().flat_map(|test| &test.failures) {
-            *seen.entry(id.clone()).or_default() += 1;
-        }
+
+        let series = Arc::<CrashSeries>::default();
         let mut source = SearchSource {
             search: self,
             results,
@@ -121,18 +145,30 @@ impl Search {
             order: TestOrder::new(self, &earlier),
             journaled_points: BTreeMap::new(),
             reductions: Vec::new(),
-            seen,
+            series: Arc::clone(&series),
+            journaled_states: BTreeMap::new(),
+            obstacles: 0,
+            causes: Causes::default(),
+            seen: BTreeMap::new(),
+            current_test: String::new(),
             overheads: Vec::new(),
             began: Instant::now(),
             used_before: Duration::from_millis(earlier.iter().map(|test| test.elapsed_ms).max().unwrap_or(0)),
             tests: earlier.len() as u64,
             drawn: 0,
             follow_ups: 0,
+            jobs: self
+                .jobs
+                .or_else(|| self.space.backend.driver().runs_collide().then_some(1)),
             limit: JobLimit::new(),
         };
+        source.resume(entries);
+        series.add_tried(&self.tried_before);
+        source.journal_crash_states()?;
 
+        let time_left = self.budget.saturating_sub(source.used_before);
         let batch = Batch {
-            budget: Some(self.budget.saturating_sub(source.used_before)),
+            budget: Some(time_left),
             stop: if self.space.base.fail_fast {
                 StopRule::AbortAtViolation
             } else {
@@ -142,13 +178,14 @@ impl Search {
             interrupted,
         };
         let points = PointHistory::default();
+        let limits = Arc::new(TimeLimits::new(time_left, !self.space.has_build));
         let ended = batch.run(&mut source, |(drawn, reduction), abort| {
+            let cutoff = Cutoff::new(&limits, abort);
+            if drawn.settings.config.crash_test {
+                return perform::crash_test(drawn, &series, &cutoff);
+            }
             // A follow-up measures what its command does alone.
-            let test = Test {
-                crash_points: reduction.is_none().then(|| points.clone()),
-                ..drawn.test.clone()
-            };
-            test.run_until(abort)
+            perform::live_test(drawn, reduction.is_none().then_some(&points), &cutoff)
         });
         remove_empty_case_dirs(&dir.join(RUNS_DIR), &self.plan);
         ended.map(drop)
@@ -157,11 +194,12 @@ impl Search {
 
 impl TestSource for SearchSource<'_> {
     type Test = SearchTest;
-    type Output = anyhow::Result<(Report, PathBuf)>;
+    type Output = anyhow::Result<Performed>;
     type Error = anyhow::Error;
 
     fn next(&mut self, time_left: Duration) -> anyhow::Result<Option<SearchTest>> {
-        let (space, overhead) = (&self.search.space, self.overhead());
+        let space = &self.search.space;
+        let overhead = self.overhead();
         let room = time_left.saturating_sub(overhead);
         let is_first = self.tests == 0 && self.drawn == 0;
         let time_limit_min = space.time_limit_min().max(TIME_LIMIT_MIN);
@@ -177,22 +215,32 @@ impl TestSource for SearchSource<'_> {
             for index in by_need {
                 if let Some(test) = self.reductions[index].next(space, hurry) {
                     self.follow_ups += 1;
+                    self.current_test = "simplifying a failure".to_owned();
                     return Ok(Some((test, Some(index))));
                 }
             }
         }
         // A system that starts slowly gets longer tests, or the search would spend its budget on starts.
-        let shortest = Duration::from_secs((overhead * 2).min(self.search.budget / TESTS_MIN).as_secs());
+        let shortest = Duration::from_secs((overhead * 4).min(self.search.budget / TESTS_MIN).as_secs());
         let longest = Duration::from_secs(room.as_secs()).max(time_limit_min);
         let fit = |mut settings: TestSettings| {
+            let longest = match settings.config.crash_test {
+                true => longest.min((self.search.budget / 4).max(CRASH_TEST_TIME_MIN)),
+                false => longest,
+            };
             let drawn = settings.config.time_limit.map(|time| time.max(shortest).min(longest));
             settings.config.time_limit = space.base.time_limit.or(drawn);
             self.results.prepare(&mut settings.config);
             settings
         };
-        match self.order.next(self.search, room < self.search.budget / 2, &fit) {
+        match self.order.next(self.search, room, &fit) {
             Ok(drawn) => {
                 self.drawn += 1;
+                self.current_test = format!(
+                    "{}, {}",
+                    space.strategies[drawn.case].name,
+                    workload_of(&drawn.features)
+                );
                 Ok(Some((drawn, None)))
             }
             // A sequence does not fit into the short time that is left.
@@ -207,66 +255,93 @@ impl TestSource for SearchSource<'_> {
             output,
             took,
         } = ended;
-        let (mut run, observed, dir) = match output {
-            Ok((report, dir)) => {
-                let (failures, observed) = (fingerprint::failures(&report), Observed::read(&drawn, &report, &dir));
-                let inside = dir.strip_prefix(self.results.path()).ok().and_then(Path::to_str);
-                let run = run_record(&drawn.test, report, inside.map(str::to_owned));
-                (CampaignRun { failures, ..run }, observed, Some(dir))
-            }
-            Err(error) => (harness_error(&format!("{error:#}")), Observed::default(), None),
-        };
-        (run.case, run.seed, run.took_ms) = (drawn.case, drawn.test.seed(), took.as_millis() as u64);
-        if run.outcome == RunOutcome::Interrupted {
-            discard(dir, &mut run);
-            return Ok(Some(run.outcome));
+        let Performed {
+            mut run,
+            observed,
+            dir,
+            cut_off,
+        } = output.unwrap_or_else(|error| Performed {
+            run: harness_error(&format!("{error:#}")),
+            observed: Observed::default(),
+            dir: None,
+            cut_off: None,
+        });
+        let inside = dir
+            .as_ref()
+            .and_then(|dir| dir.strip_prefix(self.results.path()).ok()?.to_str());
+        run.dir = inside.map(str::to_owned);
+        run.case = drawn.case;
+        run.seed = drawn.test.seed();
+        run.took_ms = took.as_millis() as u64;
+
+        let is_cut_off = run.outcome == RunOutcome::Interrupted;
+        if is_cut_off {
+            let Some(reason) = cut_off else {
+                discard(dir, &mut run);
+                return Ok(Some(run.outcome));
+            };
+            // The store may be the reason why it did not end, so it must not just disappear.
+            run.outcome = RunOutcome::Inconclusive;
+            run.headline = reason.to_owned();
         }
 
         // A drawn trigger need not fire, and must not stand in for the user's own.
         if drawn.settings.config.trigger != self.search.space.base.trigger {
             run.properties.retain(|property| !BuiltIn::Triggers.is(property));
         }
-        self.measure(&run, took.saturating_sub(drawn.test.time_limit()));
+        if drawn.settings.config.crash_test {
+            self.finish_crash_test(drawn.case, &observed)?;
+        } else {
+            self.measure(&run, took.saturating_sub(drawn.test.time_limit()));
+        }
 
-        let unexpected = self.results.unexpected_failures(&run);
-        let causes: Vec<Failure> = run
-            .failures
-            .iter()
-            .filter(|failure| failure.after.is_none() || unexpected.contains(&failure.id))
-            .cloned()
-            .collect();
-        let has_new = causes.iter().any(|failure| !self.seen.contains_key(&failure.id));
-        // A follow-up was chosen to fail, so it would distort the rates. It counts only if it shows something new.
-        let counts = reduction.is_none() || has_new;
-        let mut is_kept = counts
-            && causes
+        let mut is_kept = is_cut_off || observed.obstacle.is_some();
+        if let Some(index) = reduction.filter(|_| is_cut_off) {
+            self.reductions[index].cancel();
+            is_kept = false;
+        } else if let Some(index) = reduction {
+            let symptom = Occurrence::of(&self.reductions[index].smallest.failure).symptom;
+            let shown = run
+                .failures
                 .iter()
-                .any(|failure| self.seen.get(&failure.id) < Some(&DIRS_PER_FAILURE));
-        if let Some(index) = reduction {
-            let id = &self.reductions[index].smallest.failure;
-            let shown = run.failures.iter().find(|failure| failure.id == *id);
-            let shown = shown.map(|failure| self.failing_run(&run, failure));
-            is_kept |= self.reductions[index].finish(drawn.clone(), shown, observed.scenario.clone());
+                .find(|failure| Occurrence::of(&failure.id).symptom == symptom);
+            let shown = shown.map(|failure| self.example(&drawn, &run, failure, &observed));
+            is_kept = self.reductions[index].finish(drawn.clone(), shown, observed.scenario.clone());
             self.journal
                 .append(Entry::Smallest(self.reductions[index].smallest.clone()))?;
+        }
+
+        // A follow-up was chosen to fail, so it would distort the rates. It counts only if it shows something new.
+        let counts = reduction.is_none() || run.failures.iter().any(|failure| !self.causes.explains(&failure.id));
+        let mut distinct = Vec::new();
+        if counts {
+            distinct = self.distinct_failures(&run);
+            for failure in &distinct {
+                is_kept |= self.add_occurrence(&drawn, &run, failure, &observed)?;
+            }
         }
         if !is_kept {
             discard(dir, &mut run);
         }
         if counts {
-            self.record(&drawn, &run, &causes, observed)?;
+            self.record(&drawn, &run, &distinct, observed)?;
         }
+
         (self.on_event)(SearchEvent::Counts {
             tests: self.tests,
-            failures: self.seen.len(),
+            failures: self.seen.keys().unique_by(|id| self.causes.cause_of(id).id).count(),
             follow_ups: self.follow_ups,
         });
-        let is_accepted = run.outcome == RunOutcome::Violation && unexpected.is_empty();
+        let is_accepted = run.outcome == RunOutcome::Violation && self.results.unexpected_failures(&run).is_empty();
         Ok((!is_accepted).then_some(run.outcome))
     }
 
     fn jobs(&mut self, running: usize) -> usize {
-        let jobs = self.search.jobs.unwrap_or_else(|| self.limit.current(running));
+        (self.on_event)(SearchEvent::Running {
+            time_left: self.search.budget.saturating_sub(self.elapsed()),
+            test: &self.current_test,
+        });
+        let jobs = self.jobs.unwrap_or_else(|| self.limit.current(running));
 
         // The system's `build` command must not run twice at once on an empty cache, so the first test is alone.
         if self.search.space.has_build && self.overheads.is_empty() {
@@ -278,6 +353,64 @@ impl TestSource for SearchSource<'_> {
 }
 
 impl SearchSource<'_> {
+    /// Takes over the failures and the crash states of an interrupted search.
+    fn resume(&mut self, entries: Vec<Entry>) {
+        let mut examples = Vec::new();
+        for entry in entries {
+            match entry {
+                Entry::Test(test) => {
+                    test.occurrences().for_each(|id| self.causes.add(id));
+                    for id in test.failures {
+                        *self.seen.entry(id).or_default() += 1;
+                    }
+                }
+                Entry::Smallest(test) => examples.push(test),
+                Entry::CrashStates(tried) => self.series.add_tried(&tried),
+                Entry::Space(_) | Entry::Required(_) => {}
+            }
+        }
+        self.journaled_states = self.series.tried();
+
+        // A test that cannot be restored stays in the result as it is.
+        let space = &self.search.space;
+        for smallest in self.causes.smallest_tests(examples).into_values() {
+            let Some((case, mut settings)) = reduce::restored(&smallest, space) else {
+                continue;
+            };
+            self.results.prepare(&mut settings.config);
+            if let Ok(test) = space.resolve(case, settings) {
+                self.reductions.push(Reduction::new(smallest, test, Vec::new()));
+            }
+        }
+    }
+
+    fn finish_crash_test(&mut self, case: usize, observed: &Observed) -> anyhow::Result<()> {
+        self.obstacles = if observed.obstacle.is_some() {
+            self.obstacles + 1
+        } else {
+            0
+        };
+        if self.obstacles >= OBSTACLES_MAX {
+            self.order.retire(case);
+        }
+        self.journal_crash_states()
+    }
+
+    fn journal_crash_states(&mut self) -> anyhow::Result<()> {
+        let tried = self.series.tried();
+        let changed = tried
+            .iter()
+            .filter(|(class, count)| self.journaled_states.get(*class) != Some(count));
+        for line in &changed
+            .map(|(class, count)| (class.clone(), *count))
+            .chunks(CLASSES_PER_LINE)
+        {
+            self.journal.append(Entry::CrashStates(line.collect()))?;
+        }
+        self.journaled_states = tried;
+        Ok(())
+    }
+
     fn elapsed(&self) -> Duration {
         self.used_before + self.began.elapsed()
     }
@@ -307,11 +440,63 @@ impl SearchSource<'_> {
         }
     }
 
+    /// Learns the causes in a run, and returns those of its failures that are not symptoms of another.
+    fn distinct_failures(&mut self, run: &CampaignRun) -> Vec<Failure> {
+        run.failures.iter().for_each(|failure| self.causes.add(&failure.id));
+        let unexpected = self.results.unexpected_failures(run);
+        let mut failures = run.failures.clone();
+        self.causes.separate(&mut failures);
+        failures.retain(|failure| failure.after.is_none() || unexpected.contains(&failure.id));
+        failures
+    }
+
+    /// Counts a failure, and has it reduced. Returns true if the run is worth keeping.
+    fn add_occurrence(
+        &mut self,
+        drawn: &DrawnTest,
+        run: &CampaignRun,
+        failure: &Failure,
+        observed: &Observed,
+    ) -> anyhow::Result<bool> {
+        let is_same = |id: &str| self.causes.is_same(id, &failure.id);
+        let earlier: u32 = self
+            .seen
+            .iter()
+            .filter(|(id, _)| is_same(id))
+            .map(|(_, count)| count)
+            .sum();
+        *self.seen.entry(failure.id.clone()).or_default() += 1;
+        if earlier == 0 {
+            (self.on_event)(SearchEvent::NewFailure(failure));
+        }
+
+        let example = self.example(drawn, run, failure, observed);
+        let smallest = match self.reductions.iter_mut().find(|one| is_same(&one.smallest.failure)) {
+            _ if failure.class == PropertyClass::Harness => None,
+            Some(reduction) => reduction
+                .offer(example, drawn, &observed.scenario)
+                .then(|| reduction.smallest.clone()),
+            None => {
+                self.reductions.push(Reduction::new(
+                    example.clone(),
+                    drawn.clone(),
+                    observed.scenario.clone(),
+                ));
+                Some(example)
+            }
+        };
+        let Some(smallest) = smallest else {
+            return Ok(earlier < DIRS_PER_FAILURE);
+        };
+        self.journal.append(Entry::Smallest(smallest))?;
+        Ok(true)
+    }
+
     fn record(
         &mut self,
         drawn: &DrawnTest,
         run: &CampaignRun,
-        causes: &[Failure],
+        distinct: &[Failure],
         mut observed: Observed,
     ) -> anyhow::Result<()> {
         self.results.append(run)?;
@@ -319,41 +504,42 @@ impl SearchSource<'_> {
         let is_new = |name: &String, is_tried: &mut bool| self.journaled_points.get(name) < Some(is_tried);
         observed.crash_points.retain(is_new);
         self.journaled_points.extend(observed.crash_points.clone());
+
+        let ids = run.failures.iter().map(|failure| failure.id.clone());
+        let (failures, symptoms) = ids.partition(|id| distinct.iter().any(|failure| failure.id == *id));
         let entry = TestEntry {
             crash_points: observed.crash_points,
             case: run.case,
             seed: run.seed,
             features: drawn.features.clone(),
             exercised: observed.exercised,
-            failures: causes.iter().map(|failure| failure.id.clone()).collect(),
+            failures,
+            symptoms,
+            obstacle: observed.obstacle,
             elapsed_ms: self.elapsed().as_millis() as u64,
         };
         self.order.learn(&entry);
         self.journal.append(Entry::Test(entry))?;
-        for failure in causes {
-            let count = self.seen.entry(failure.id.clone()).or_default();
-            *count += 1;
-            if *count > 1 {
-                continue;
-            }
-            (self.on_event)(SearchEvent::NewFailure(failure));
-            if failure.class != PropertyClass::Harness {
-                let run = self.failing_run(run, failure);
-                let reduction = Reduction::new(failure.id.clone(), drawn.clone(), run, observed.scenario.clone());
-                self.journal.append(Entry::Smallest(reduction.smallest.clone()))?;
-                self.reductions.push(reduction);
-            }
-        }
         Ok(())
     }
 
-    fn failing_run(&self, run: &CampaignRun, failure: &Failure) -> FailingRun {
-        FailingRun {
-            case: self.search.plan.cases[run.case].name.clone(),
-            seed: run.seed,
-            sentence: failure.sentence.clone(),
-            command: run.command.clone(),
-            dir: run.dir.clone(),
+    fn example(&self, drawn: &DrawnTest, run: &CampaignRun, failure: &Failure, observed: &Observed) -> SmallestTest {
+        SmallestTest {
+            failure: failure.id.clone(),
+            run: FailingRun {
+                case: self.search.plan.cases[run.case].name.clone(),
+                seed: run.seed,
+                sentence: failure.sentence.clone(),
+                command: run.command.clone(),
+                dir: run.dir.clone(),
+            },
+            features: drawn.features.clone(),
+            simplifications: 0,
+            tries: 0,
+            repeats: 0,
+            flags: reduce::stored_flags(&drawn.settings),
+            options: drawn.settings.options.clone(),
+            crash_state: observed.crash_states.get(&failure.id).copied(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The order of the tests. Strategies take turns, and tests that would only repeat a known failure are mostly skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use itertools::Itertools as _;
@@ -8,8 +9,10 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::Search;
+use super::causes::Occurrence;
 use super::draw::{DrawnTest, TestFeature, TestSettings};
 use super::journal::TestEntry;
+use super::known::KnownFailures;
 use super::required::Exercised;
 use super::space::{FaultChoice, SearchSpace};
 use crate::batch::plan::runs;
@@ -19,6 +22,12 @@ const DRAWS_MAX: usize = 200;
 
 /// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
 const SKIP_MAX: f64 = 0.97;
+
+/// The same chance if the workload alone provokes the failure. Skipping all its tests would hide its other bugs.
+const WORKLOAD_SKIP_MAX: f64 = 0.3;
+
+/// Number of short tests before the first long one, so that easy bugs are found early and known by then.
+const SHORT_TESTS_FIRST: u32 = 4;
 
 /// Number of tests that aim at what a pass needs. A fault that still has no effect probably never will.
 const BROAD_TESTS_MAX: u32 = 4;
@@ -34,6 +43,7 @@ pub(super) struct TestOrder {
     /// The strategy and the seed of the broad test in progress.
     running_broad: Option<(usize, u64)>,
     risks: FailureRisks,
+    known: KnownFailures,
     rng: ChaCha8Rng,
 }
 
@@ -48,6 +58,7 @@ impl TestOrder {
             broad_tests: 0,
             running_broad: None,
             risks: FailureRisks::default(),
+            known: KnownFailures::default(),
             rng: ChaCha8Rng::seed_from_u64(search.plan.block),
         };
         let mut last = vec![0; cases];
@@ -64,11 +75,25 @@ impl TestOrder {
     }
 
     pub fn learn(&mut self, test: &TestEntry) {
+        self.known.add(test);
+
+        // A failure that needs no fault occurs with all of them, which says nothing against any.
+        let ids = test.failures.iter();
+        self.risks.faultless.extend(
+            ids.map(|id| Occurrence::of(id))
+                .filter(Occurrence::needs_no_fault)
+                .map(|one| one.symptom.to_owned()),
+        );
         self.risks.add(&test.features, &test.failures);
         self.running_broad.take_if(|running| *running == (test.case, test.seed));
         for feature in &test.exercised {
             *self.exercised.entry(feature.clone()).or_default() += 1;
         }
+    }
+
+    /// Draws no more tests of a strategy.
+    pub fn retire(&mut self, case: usize) {
+        self.seeds[case].clear();
     }
 
     /// Returns the strategy and the seed for a test of what a pass needs, if one is due. A search begins with such a
@@ -88,17 +113,20 @@ impl TestOrder {
         Some((case, self.seeds[case].pop()?))
     }
 
-    /// Returns the next test, with the changes that `adjust` makes to its settings.
+    /// Returns the next test that fits into `room`, with the changes that `adjust` makes to its settings.
     pub fn next(
         &mut self,
         search: &Search,
-        is_late: bool,
+        room: Duration,
         adjust: &dyn Fn(TestSettings) -> TestSettings,
     ) -> anyhow::Result<DrawnTest> {
         // If the broad test does not fit the user's settings, the drawn ones report why.
         let space = &search.space;
-        if let Some((case, seed)) = self.broad_turn(space, is_late)
-            && let Ok(test) = space.resolve(case, adjust(space.broad(case, seed, &self.exercised)))
+        if let Some((case, seed)) = self.broad_turn(space, room < search.budget / 2)
+            && let Ok(test) = space.resolve(
+                case,
+                adjust(self.known.continuing(space.broad(case, seed, &self.exercised))),
+            )
         {
             self.running_broad = Some((case, seed));
             self.turns[case] += 1;
@@ -109,12 +137,21 @@ impl TestOrder {
         for _ in 0..DRAWS_MAX {
             // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.
             let due = |case: &usize| {
-                (u64::from(self.turns[*case]) * 2 + 1) * 60 / u64::from(search.space.strategies[*case].weight)
+                let strategy = &space.strategies[*case];
+                let is_early = strategy.faults.length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
+                let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.length());
+                (
+                    strategy.time_limit_min > room,
+                    is_early,
+                    time * 60 / u64::from(strategy.weight),
+                )
             };
             let open = (0..self.seeds.len()).filter(|case| !self.seeds[*case].is_empty());
             let Some(case) = open.min_by_key(due) else { break };
             let Some(seed) = self.seeds[case].pop() else { break };
-            match search.space.resolve(case, adjust(search.space.draw(case, seed))) {
+            let mut settings = self.known.continuing(space.draw(case, seed));
+            self.known.weaken(&mut settings, space, &mut self.rng);
+            match space.resolve(case, adjust(settings)) {
                 Ok(drawn) if self.rng.random_bool(self.risks.of(&drawn.features) * SKIP_MAX) => last = Ok(drawn),
                 Ok(drawn) => {
                     self.turns[case] += 1;
@@ -134,6 +171,8 @@ impl TestOrder {
 struct FailureRisks {
     /// The features of every finished test.
     tests: Vec<BTreeSet<TestFeature>>,
+    /// The symptoms that have occurred without any fault.
+    faultless: BTreeSet<String>,
     /// For each failure and each feature, the number of tests with both, and the features that all of those have. One
     /// failure can have several causes, and their tests may have nothing in common.
     failures: BTreeMap<(String, TestFeature), (u32, BTreeSet<TestFeature>)>,
@@ -141,8 +180,15 @@ struct FailureRisks {
 
 impl FailureRisks {
     fn add(&mut self, features: &BTreeSet<TestFeature>, failures: &[String]) {
+        // A crash test goes on after a failure, and nearly every live test has the final restart.
+        if features.contains(&TestFeature::CrashTest) {
+            return;
+        }
+        let features = &(features - &[TestFeature::FinalRestart].into());
+
         self.tests.push(features.clone());
-        for key in failures.iter().cloned().cartesian_product(features.iter().cloned()) {
+        let symptoms = failures.iter().map(|id| Occurrence::of(id).symptom.to_owned()).unique();
+        for key in symptoms.cartesian_product(features.iter().cloned()) {
             let (count, common) = self.failures.entry(key).or_insert_with(|| (0, features.clone()));
             *count += 1;
             common.retain(|feature| features.contains(feature));
@@ -153,11 +199,17 @@ impl FailureRisks {
     fn of(&self, features: &BTreeSet<TestFeature>) -> f64 {
         let repeated = self
             .failures
-            .values()
-            .filter(|(count, common)| *count > 1 && common.is_subset(features));
-        let rates = repeated.map(|(count, common)| {
+            .iter()
+            .filter(|(_, (count, common))| *count > 1 && common.is_subset(features));
+        let rates = repeated.map(|((symptom, _), (count, common))| {
             let alike = self.tests.iter().filter(|test| common.is_subset(test)).count();
-            f64::from(*count) / alike as f64
+            let rate = f64::from(*count) / alike as f64;
+            let is_workload = common.iter().all(|feature| matches!(feature, TestFeature::Workload(_)));
+            if is_workload || self.faultless.contains(symptom) {
+                rate.min(WORKLOAD_SKIP_MAX)
+            } else {
+                rate
+            }
         });
         rates.fold(0.0, f64::max).min(1.0)
     }

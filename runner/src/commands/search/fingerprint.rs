@@ -1,21 +1,22 @@
-//! The IDs of a search's failures, which name their cause and not the faults of their test.
+//! The IDs of a search's failures, which name their symptom and the faults that came before it.
+
+use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
-use tribunal_history::{PropertyClass, Report, log};
+use tribunal_history::{AnomalyClass, FaultKind, PropertyClass, Report, log};
 
+use super::causes::{ANY_FAULTS, Occurrence, occurrence_id};
 use crate::batch::failure;
 use crate::batch::matching::is_lost_write;
+use crate::commands::crash::FindingKind;
 use crate::verdict::BuiltIn;
 use crate::verdict::headline::EXIT_SEPARATOR;
-
-/// The last part of every ID. In a campaign, the requested faults stand there, and comparisons ignore them.
-const ANY_FAULTS: &str = "all";
 
 /// Number of words of a crash message that its ID keeps.
 const WORDS_MAX: usize = 8;
 
-/// Returns the failures of a test.
+/// Returns the failures of a live test.
 pub(super) fn failures(report: &Report) -> Vec<Failure> {
     let mut failures = failure::failures(report, ANY_FAULTS);
 
@@ -44,7 +45,52 @@ pub(super) fn failures(report: &Report) -> Vec<Failure> {
         // A node that has crashed makes no progress either.
         failures.retain(|failure| failure.class != PropertyClass::Liveness);
     }
+
+    let renamed = |failure: &Failure| (failure.id.clone(), with_faults(failure, report));
+    let ids: BTreeMap<String, String> = failures.iter().map(renamed).collect();
+    for failure in &mut failures {
+        failure.id = ids[&failure.id].clone();
+        failure.after = failure.after.as_ref().and_then(|after| ids.get(after)).cloned();
+    }
     failures
+}
+
+/// Returns the ID of a failure with the faults that had begun when it showed.
+fn with_faults(failure: &Failure, report: &Report) -> String {
+    if failure.class == PropertyClass::Harness || failure.property == BuiltIn::NoCrash.id() {
+        return failure.id.clone();
+    }
+
+    let symptom = Occurrence::of(&failure.id).symptom;
+    let findings = report
+        .findings
+        .iter()
+        .filter(|one| failure::symptom(&one.property, one) == symptom);
+    let found_ns = findings.map(|finding| finding.time_ns).min().unwrap_or(u64::MAX);
+    let before = report.faults.iter().filter(|fault| fault.start_ns <= found_ns);
+    occurrence_id(symptom, before.map(|fault| fault.kind), &report.run.workload)
+}
+
+/// Returns a failure for each finding of a crash test, with the ID that a live test would give it.
+pub(super) fn crash_test_failures(report: &Report, kinds: &[FindingKind]) -> Vec<Failure> {
+    let after_kill = |symptom: &str| occurrence_id(symptom, [FaultKind::Kill].into_iter(), &report.run.workload);
+    let failures = report.findings.iter().zip(kinds).map(|(finding, kind)| Failure {
+        id: match kind {
+            FindingKind::History(property) => after_kill(&failure::symptom(property, finding)),
+            FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_name(message)),
+            FindingKind::Divergence => after_kill(&format!(
+                "{}/{}",
+                BuiltIn::MembersAgree.id(),
+                AnomalyClass::MembersDiffer.name()
+            )),
+            FindingKind::Other(words) => format!("{}/{}/{ANY_FAULTS}", finding.property, crash_name(words)),
+        },
+        property: finding.property.clone(),
+        class: PropertyClass::Safety,
+        sentence: finding.sentence.clone(),
+        after: None,
+    });
+    failures.collect()
 }
 
 /// Returns the words of the first node's error that stay the same from run to run.

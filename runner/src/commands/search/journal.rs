@@ -25,6 +25,8 @@ pub(crate) enum Entry {
     Required(Requirements),
     Test(TestEntry),
     Smallest(SmallestTest),
+    /// The total number of tries of some classes of crash states, including those of the baseline.
+    CrashStates(BTreeMap<String, u64>),
 }
 
 /// A drawn test that has ended.
@@ -37,11 +39,22 @@ pub(crate) struct TestEntry {
     pub exercised: BTreeSet<TestFeature>,
     /// The IDs of its failures, without symptoms.
     pub failures: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub symptoms: Vec<String>,
     /// The part of the budget that was used when it ended.
     pub elapsed_ms: u64,
     /// The kinds of file operation that it was the first to see (false), or the first to crash a node at (true).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub crash_points: BTreeMap<String, bool>,
+    /// The reason why a crash test could not try any state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+}
+
+impl TestEntry {
+    pub fn occurrences(&self) -> impl Iterator<Item = &String> {
+        self.failures.iter().chain(&self.symptoms)
+    }
 }
 
 /// The smallest test so far that shows a failure. A later line about the same test replaces an earlier one.
@@ -55,6 +68,38 @@ pub(crate) struct SmallestTest {
     /// Number of times that the test was repeated, and in how many of them it failed in the same way.
     pub tries: u32,
     pub repeats: u32,
+    /// The flags and the options that the search has drawn, from which a resumed search goes on.
+    #[serde(default)]
+    pub flags: BTreeMap<String, String>,
+    #[serde(default)]
+    pub options: Vec<String>,
+    /// In a crash test, the number of the finding, if its state was saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_state: Option<usize>,
+}
+
+impl SmallestTest {
+    /// Returns a key that is lower for a test that is easier to understand: one with fewer faults, and then fewer settings.
+    pub fn size(&self) -> (usize, usize) {
+        let mut faults = 0;
+        for feature in &self.features {
+            match feature {
+                TestFeature::Fault(_) | TestFeature::FinalRestart => faults += 1,
+                // A saved state is a single crash.
+                TestFeature::CrashTest => faults += if self.crash_state.is_some() { 1 } else { 4 },
+                // A trigger of one word chooses many different faults.
+                TestFeature::Trigger(text) => faults += if text.contains(' ') { 0 } else { 2 },
+                _ => {}
+            }
+        }
+        (faults, self.features.len())
+    }
+
+    /// Returns true if this later entry is a better example than `other`, or newer data about the same test.
+    pub fn replaces(&self, other: &Self) -> bool {
+        let rank = |test: &Self| (std::cmp::Reverse(test.size()), test.simplifications, test.tries);
+        rank(self) >= rank(other)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,7 +109,7 @@ struct Line {
 
 impl Record for Line {
     const FORMAT: &'static str = "tribunal-search-entry";
-    const VERSION: u32 = 2;
+    const VERSION: u32 = 3;
     const VERSION_MIN: u32 = 1;
 }
 

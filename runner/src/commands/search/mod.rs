@@ -3,22 +3,36 @@
 //! This is swarm testing (Groce et al., ISSTA 2012). Features suppress each other: a test with every fault spends
 //! little time on the one that matters, and a write repairs what a pause in the writes would have exposed.
 //!
-//! A search is a campaign whose cases are strategies and whose seeds draw the tests. `space` finds out what the system
-//! allows, `draw` and `aim` make a test from a seed, `feedback` steers away from known failures, `reduce` makes them
-//! smaller, `execute` runs it all within the budget, and `journal` records what a campaign's files have no field for.
+//! A search is a campaign whose cases are strategies and whose seeds draw the tests. It begins with short live tests, and
+//! then divides its time between those, tours and crash tests.
+//!
+//! | Modules | Job |
+//! |---|---|
+//! | `space`, `required` | what the system allows, and what a pass needs |
+//! | `draw`, `aim` | make a test from a seed |
+//! | `feedback`, `known` | choose the next test, and step around known failures |
+//! | `execute`, `perform`, `cutoff`, `observed` | run the tests within the budget |
+//! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
+//! | `journal`, `summary`, `grid` | what a campaign's files and pages have no field for |
 
 mod aim;
+mod causes;
+mod cutoff;
 mod draw;
 mod execute;
 mod feedback;
 mod fingerprint;
+mod grid;
 pub(crate) mod journal;
+mod known;
 mod observed;
+mod perform;
 mod reduce;
 mod required;
 mod space;
 pub(crate) mod summary;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,6 +42,7 @@ use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
 pub use self::execute::SearchEvent;
 use self::space::{FaultChoice, SearchSpace};
 use crate::batch::folder::{BLOCKS_MAX, load_plan};
+use crate::batch::resume::has_finished;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::settings::draw_seed;
 use crate::config::{Registry, RunConfig};
@@ -45,6 +60,8 @@ pub struct Search {
     space: SearchSpace,
     budget: Duration,
     jobs: Option<usize>,
+    /// The classes of crash states that an earlier search has tried.
+    tried_before: BTreeMap<String, u64>,
 }
 
 impl Search {
@@ -54,8 +71,8 @@ impl Search {
     /// # Errors
     /// Returns an error if no test can be made from these settings.
     pub fn new(config: &RunConfig, budget: Duration, shard: Shard, out: Option<&Path>) -> anyhow::Result<Self> {
-        let resumed = out.and_then(|out| load_plan(out).ok()).map(|plan| plan.block);
-        let block = match config.seed.or(resumed) {
+        let resumed = out.and_then(|out| load_plan(out).ok());
+        let block = match config.seed.or(resumed.as_ref().map(|plan| plan.block)) {
             Some(0) => BLOCKS_MAX,
             Some(seed) => seed,
             None => {
@@ -64,7 +81,21 @@ impl Search {
             }
         };
         ensure!(block <= BLOCKS_MAX, "--seed can be at most {BLOCKS_MAX} in a search");
-        let space = SearchSpace::probe(config, shard.of)?;
+        let mut space = SearchSpace::probe(config, shard.of)?;
+        let has_crash_tests = space
+            .strategies
+            .iter()
+            .any(|one| matches!(one.faults, FaultChoice::CrashTest));
+        ensure!(
+            has_crash_tests || config.crash_test || config.filesystem.is_none() && !config.torn_sectors,
+            "--filesystem and --torn-sectors apply to crash tests, which this system or these flags rule out; leave them out"
+        );
+
+        // An unfinished search goes on with its own strategies, even if a later release has added others.
+        if let Some(plan) = resumed.filter(|_| out.is_some_and(|out| has_finished(out).is_ok_and(|has| !has))) {
+            space.keep_strategies(&plan);
+        }
+
         let mut fixed = config.flags();
         let usual = RunConfig::default().flags();
         fixed.retain(|flag, value| flag != "seed" && usual.get(flag) != Some(value));
@@ -88,12 +119,30 @@ impl Search {
             space,
             budget,
             jobs: None,
+            tried_before: BTreeMap::new(),
         })
     }
 
     /// Sets the number of concurrent tests. By default, it follows the machine's idle time.
     pub fn set_jobs(&mut self, jobs: usize) {
         self.jobs = Some(jobs);
+    }
+
+    /// Continues with the crash states that the search in `baseline` has not tried.
+    ///
+    /// # Errors
+    /// Returns an error if the journal of that search cannot be read.
+    pub fn continue_from(&mut self, baseline: &Path) -> anyhow::Result<()> {
+        for entry in journal::read(baseline)?.unwrap_or_default() {
+            let journal::Entry::CrashStates(tried) = entry else {
+                continue;
+            };
+            for (class, count) in tried {
+                let known = self.tried_before.entry(class).or_default();
+                *known = count.max(*known);
+            }
+        }
+        Ok(())
     }
 
     /// Returns a text that changes when the system does.
@@ -147,7 +196,7 @@ impl Search {
     /// Returns an error if the settings allow no test.
     pub fn first_tests(&self, count: usize) -> anyhow::Result<Vec<(String, String)>> {
         let mut order = feedback::TestOrder::new(self, &[]);
-        let tests = (0..count).map(|_| order.next(self, false, &|settings| settings));
+        let tests = (0..count).map(|_| order.next(self, self.budget, &|settings| settings));
         let named = |drawn: draw::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
         tests.map(|drawn| drawn.map(named)).collect()
     }

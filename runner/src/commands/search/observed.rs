@@ -10,6 +10,7 @@ use tribunal_nemesis::fault_name;
 use super::draw::{DrawnTest, TestFeature};
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::search_table::Assumption;
+use crate::execution::phases::FINAL_RESTART;
 use crate::execution::triggers::record::{FILE, TriggerRecord};
 use crate::verdict::BuiltIn;
 
@@ -22,6 +23,10 @@ pub(super) struct Observed {
     pub scenario: Vec<String>,
     /// The kinds of file operation that it saw, each with whether a fault started at it.
     pub crash_points: BTreeMap<String, bool>,
+    /// The reason why a crash test could not try any state.
+    pub obstacle: Option<String>,
+    /// For each failure of a crash test, the number of a finding with a saved state.
+    pub crash_states: BTreeMap<String, usize>,
 }
 
 impl Observed {
@@ -41,6 +46,7 @@ impl Observed {
                 .file_points()
                 .map(|(name, is_tried)| (name.clone(), is_tried))
                 .collect(),
+            ..Self::default()
         }
     }
 }
@@ -64,6 +70,8 @@ fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
         TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
         TestFeature::Setting(_) => true,
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
+        TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
+        TestFeature::CrashTest => holds(BuiltIn::CrashRecovery) || !report.findings.is_empty(),
         TestFeature::Trigger(_) => holds(BuiltIn::Triggers),
         TestFeature::Assumes(Assumption::PowerFailures) => holds(BuiltIn::PowerFailure),
         TestFeature::Assumes(assumption) => effective().any(|fault| Assumption::of(fault.kind) == Some(*assumption)),

@@ -3,15 +3,15 @@
 //! Each simplification gets one try. A rare failure therefore keeps settings that it does not need, but every
 //! reported test has shown it at least once. `tribunal shrink` goes on to remove single faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tribunal_history::campaign::FailingRun;
 use tribunal_world_process::DiskMode;
 
-use super::draw::{DrawnTest, TestSettings, fault_list};
+use super::draw::{DrawnTest, TestFeature, TestSettings, fault_list};
 use super::journal::SmallestTest;
 use super::space::SearchSpace;
+use crate::config::RunConfig;
 
 /// Number of times that the smallest test is repeated.
 const REPEATS: u32 = 4;
@@ -36,19 +36,14 @@ pub(super) struct Reduction {
 enum FollowUp {
     Simplification(String),
     Repetition,
+    /// It belongs to a test that is not the smallest anymore.
+    Outdated,
 }
 
 impl Reduction {
-    pub fn new(failure: String, test: DrawnTest, run: FailingRun, scenario: Vec<String>) -> Self {
+    pub fn new(smallest: SmallestTest, test: DrawnTest, scenario: Vec<String>) -> Self {
         Self {
-            smallest: SmallestTest {
-                failure,
-                run,
-                features: test.features.clone(),
-                simplifications: 0,
-                tries: 0,
-                repeats: 0,
-            },
+            smallest,
             best: test,
             scenario,
             failed: BTreeSet::new(),
@@ -63,7 +58,8 @@ impl Reduction {
 
     /// Returns the next test, or `None` if one is in progress or nothing is left to do. In a `hurry`, it only repeats.
     pub fn next(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
-        if self.running.is_some() {
+        // A crash test confirms and reduces its own findings.
+        if self.running.is_some() || self.best.settings.config.crash_test {
             return None;
         }
         let candidates = if hurry {
@@ -71,7 +67,8 @@ impl Reduction {
         } else {
             simplifications(&self.best.settings, &self.scenario, space)
         };
-        for (name, settings) in candidates {
+        for (name, mut settings) in candidates {
+            settings.config.skips_narrowing = true;
             if self.failed.contains(&name) {
                 continue;
             }
@@ -85,30 +82,103 @@ impl Reduction {
             };
         }
         self.running = (self.smallest.tries < REPEATS).then_some(FollowUp::Repetition);
-        self.running.as_ref().map(|_| self.best.clone())
+        self.running.as_ref()?;
+
+        let mut settings = self.best.settings.clone();
+        settings.config.skips_narrowing = true;
+        Some(
+            space
+                .resolve(self.best.case, settings)
+                .unwrap_or_else(|_| self.best.clone()),
+        )
     }
 
-    /// Takes the result of the test in progress: its run if it showed the failure, and its last scenario. Returns true
+    /// Takes the result of the test in progress: its description if it showed the failure, and its last scenario. Returns true
     /// if that run is now the smallest.
-    pub fn finish(&mut self, test: DrawnTest, shown: Option<FailingRun>, scenario: Vec<String>) -> bool {
+    pub fn finish(&mut self, test: DrawnTest, shown: Option<SmallestTest>, scenario: Vec<String>) -> bool {
         self.tests += 1;
         match (self.running.take(), shown) {
-            (None | Some(FollowUp::Repetition), shown) => {
+            (None | Some(FollowUp::Outdated), shown) => {
+                return shown.is_some_and(|shown| self.offer(shown, &test, &scenario));
+            }
+            (Some(FollowUp::Repetition), shown) => {
                 self.smallest.tries += 1;
                 self.smallest.repeats += u32::from(shown.is_some());
             }
             (Some(FollowUp::Simplification(name)), None) => _ = self.failed.insert(name),
-            (Some(FollowUp::Simplification(_)), Some(run)) => {
-                let smallest = &mut self.smallest;
-                (smallest.run, smallest.tries, smallest.repeats) = (run, 0, 0);
-                smallest.features.clone_from(&test.features);
-                smallest.simplifications += 1;
-                (self.best, self.scenario) = (test, scenario);
+            (Some(FollowUp::Simplification(_)), Some(smaller)) => {
+                self.replace(smaller, test, scenario);
                 return true;
             }
         }
         false
     }
+
+    /// Forgets the test in progress, which has ended without a verdict.
+    pub fn cancel(&mut self) {
+        self.tests += 1;
+        self.running = None;
+    }
+
+    /// Takes another test in which the failure has occurred. Returns true if it is now the smallest.
+    pub fn offer(&mut self, shown: SmallestTest, test: &DrawnTest, scenario: &[String]) -> bool {
+        let is_smaller = shown.size() < self.smallest.size();
+        if is_smaller {
+            self.replace(shown, test.clone(), scenario.to_vec());
+            self.running = self.running.take().map(|_| FollowUp::Outdated);
+        }
+        is_smaller
+    }
+
+    fn replace(&mut self, smaller: SmallestTest, test: DrawnTest, scenario: Vec<String>) {
+        self.smallest = SmallestTest {
+            simplifications: self.smallest.simplifications + 1,
+            ..smaller
+        };
+        self.best = test;
+        self.scenario = scenario;
+    }
+}
+
+/// The flags that name a program or a server. A journal neither stores nor chooses them: it may come from another machine.
+const USERS_FLAGS: [&str; 3] = ["system", "url", "upgrade-to"];
+
+/// Returns the flags from which [`restored`] makes the same settings again.
+pub(super) fn stored_flags(settings: &TestSettings) -> BTreeMap<String, String> {
+    let mut flags = settings.config.flags();
+    flags.retain(|flag, _| !USERS_FLAGS.contains(&flag.as_str()));
+    flags
+}
+
+/// Returns the strategy and the settings of a test in the journal, or `None` if an earlier release has written it.
+pub(super) fn restored(smallest: &SmallestTest, space: &SearchSpace) -> Option<(usize, TestSettings)> {
+    let case = space
+        .strategies
+        .iter()
+        .position(|strategy| strategy.name == smallest.run.case)?;
+    let mut stored = RunConfig::from_flags(&smallest.flags)
+        .ok()
+        .filter(|config| config.seed.is_some())?;
+    let plain = space.plain_config(case, smallest.run.seed);
+
+    let possible = space.features();
+    let is_drawn = |setting: &String| possible.contains(&TestFeature::Setting(setting.clone()));
+    stored.etcd_flag.retain(is_drawn);
+    let config = RunConfig {
+        system: plain.system.clone(),
+        upgrade_to: plain.upgrade_to.clone(),
+        etcd_flag: [&plain.etcd_flag[..], &stored.etcd_flag].concat(),
+        // Another known anomaly must not end it.
+        fail_fast: !stored.write_once_keys,
+        ..plain.with_recorded(stored)
+    };
+    let options = smallest
+        .options
+        .iter()
+        .filter(|option| is_drawn(option))
+        .cloned()
+        .collect();
+    Some((case, TestSettings { config, options }))
 }
 
 /// Returns every way to undo one draw, with a name. Those that say the most about the cause come first.
@@ -135,9 +205,19 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
     add("all faults", &|settings| {
         settings.config.nemesis = Some(fault_list(std::iter::empty::<&str>()));
         settings.config.trigger.clone_from(&base.trigger);
+        settings.config.final_restart = base.final_restart;
         settings.config.fault_timing = base.fault_timing;
         (settings.config.overlap, settings.config.nemesis_interval) = (base.overlap, base.nemesis_interval);
     });
+    add("restart", &|settings| {
+        settings.config.final_restart = base.final_restart
+    });
+    if config.final_restart {
+        add("all faults but the restart", &|settings| {
+            settings.config.nemesis = Some(fault_list(std::iter::empty::<&str>()));
+            settings.config.trigger.clone_from(&base.trigger);
+        });
+    }
     if space.varies_disk {
         add("disk", &|settings| {
             settings.config.disk = Some(DiskMode::Real.name().to_owned())

@@ -29,6 +29,9 @@ pub(crate) struct Requirements {
     unused_options: Vec<String>,
     /// The gaps that the user accepts, or that only a drawn setting can cause.
     pub allowed: Vec<Gap>,
+    /// True if the user has chosen the states of the crash tests.
+    #[serde(default)]
+    needs_crash_test: bool,
 }
 
 impl Requirements {
@@ -56,6 +59,7 @@ impl Requirements {
             unused_options: unused_options.cloned().collect(),
             workloads: workloads.split(',').map(str::to_owned).collect(),
             allowed,
+            needs_crash_test: base.filesystem.is_some() || base.torn_sectors,
         }
     }
 
@@ -88,6 +92,12 @@ impl Requirements {
         let name = self.unused_options.first()?;
         let reason = format!("search.vary names {name}, which has no effect; add {{option.{name}}} to a command");
         Some(BuiltIn::Exercised.property(Assessment::untested(reason).required()))
+    }
+
+    pub(super) fn of_crash_tests(&self, exercised: &Exercised, obstacle: Option<&str>) -> Option<Property> {
+        let reason = format!("no crash state was tried: {}", obstacle.unwrap_or("raise --budget"));
+        (self.needs_crash_test && !exercised.contains_key(&TestFeature::CrashTest))
+            .then(|| BuiltIn::CrashPoints.property(Assessment::untested(reason).required()))
     }
 
     pub(super) fn of_workloads(&self, exercised: &Exercised, unreached: &[String]) -> Property {

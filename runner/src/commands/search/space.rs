@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use itertools::Itertools as _;
+use tribunal_checker::convergence::EVENTUAL;
 use tribunal_history::FaultKind;
+use tribunal_history::campaign::CampaignPlan;
 use tribunal_nemesis::Script;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
@@ -14,7 +16,8 @@ use super::required::Requirements;
 use crate::backend::{Backend, Test};
 use crate::batch::plan::plain;
 use crate::config::capabilities::Leadership;
-use crate::config::resolve::{SequenceTooLong, needs_volatile_disk};
+use crate::config::nemesis::trigger::{STALL, TOUR};
+use crate::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
 use crate::config::search_table::{Assumption, SearchTable};
 use crate::config::variation::{etcd_flags, varied_options};
 use crate::config::{Registry, RunConfig};
@@ -22,27 +25,36 @@ use crate::config::{Registry, RunConfig};
 /// Largest number of strategies, which keeps a search within the limits of a campaign.
 const STRATEGIES_MAX: usize = 100;
 
-/// The faults that generated scenarios use, if the system supports them.
-const SCENARIO_KINDS: [FaultKind; 3] = [FaultKind::Kill, FaultKind::Pause, FaultKind::Isolate];
+/// The shortest time limits in which a tour gets through a few steps, and a crash test also tries some of their states.
+const TOUR_TIME_MIN: Duration = Duration::from_secs(12);
+pub(super) const CRASH_TEST_TIME_MIN: Duration = Duration::from_secs(30);
 
 /// A way to choose the faults of a test. It is a case of the search's campaign.
+#[derive(Clone)]
 pub(super) struct Strategy {
     pub name: String,
-    /// Its share of the tests, relative to the other strategies.
+    /// Its share of the time, relative to the other strategies.
     pub weight: u32,
     pub faults: FaultChoice,
-    /// The time that one round of its sequence needs, or zero without one.
+    /// The shortest useful test, such as one round of its sequence.
     pub time_limit_min: Duration,
 }
 
 /// The faults of a strategy.
+#[derive(Clone)]
 pub(super) enum FaultChoice {
     /// One or a few of these.
     Subset(Vec<String>),
     /// A few of all faults, often at the same time.
     Mixed,
-    /// A trigger, with nothing beside it but maintenance.
-    Trigger(&'static str),
+    /// Kills at crash points, with nothing beside them but maintenance.
+    CrashPoints,
+    Tour {
+        has_stalls: bool,
+    },
+    CrashTest,
+    /// Large values on links with little bandwidth.
+    SlowLinks,
     /// One drawn trigger, which fires many times.
     OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
@@ -50,9 +62,34 @@ pub(super) enum FaultChoice {
 }
 
 impl FaultChoice {
-    /// Returns true if the faults follow events or a sequence.
-    pub fn is_aimed(&self) -> bool {
-        matches!(self, Self::Trigger(_) | Self::OneTrigger) || matches!(self, Self::Fixed(list) if list != "none")
+    /// Returns the chance that a test has the system's usual workload instead of the one whose turn it is. Aimed faults
+    /// are too rare to be spread over all workloads.
+    pub fn usual_workload_chance(&self) -> f64 {
+        match self {
+            Self::Tour { has_stalls: true } | Self::CrashTest | Self::SlowLinks => 1.0,
+            Self::CrashPoints | Self::OneTrigger => 0.4,
+            Self::Fixed(list) if list != "none" => 0.4,
+            _ => 0.0,
+        }
+    }
+
+    /// Returns the values of `--trigger` that all of its tests have.
+    pub fn triggers(&self) -> &'static [&'static str] {
+        match self {
+            Self::CrashPoints => &["crash-points"],
+            Self::Tour { has_stalls: false } => &[TOUR],
+            Self::Tour { has_stalls: true } => &[TOUR, STALL],
+            _ => &[],
+        }
+    }
+
+    /// Returns the typical length of its tests, relative to the shortest ones.
+    pub fn length(&self) -> u32 {
+        match self {
+            Self::CrashTest => 5,
+            Self::CrashPoints | Self::Tour { .. } | Self::SlowLinks => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -60,12 +97,16 @@ impl FaultChoice {
 pub(super) struct SearchSpace {
     /// The user's settings, which no test changes.
     pub base: RunConfig,
+    /// The settings of a crash test. Only they have the user's `--filesystem` and `--torn-sectors`.
+    pub crash_test: RunConfig,
     pub backend: Backend,
     pub required: Requirements,
     pub table: SearchTable,
     pub workloads: Vec<String>,
     /// The names of all faults, including maintenance.
     pub faults: Vec<String>,
+    /// Those of them that `tribunal run` would inject.
+    pub usual_faults: Vec<String>,
     pub maintenance: Vec<String>,
     pub strategies: Vec<Strategy>,
     /// The assumptions that no test may make.
@@ -79,6 +120,12 @@ pub(super) struct SearchSpace {
     pub etcd_flags: Vec<Vec<String>>,
     pub uses_etcd_api: bool,
     pub knows_leader: bool,
+    /// True if the system promises to survive a kill of all its nodes.
+    pub survives_restart: bool,
+    /// The workloads that can also be checked for eventual consistency, and are not yet.
+    pub weakenable: Vec<String>,
+    /// The size of the largest values that a test on slow links can write.
+    pub value_bytes_max: u32,
     /// True if a run without timing flags would make its faults wait for the store.
     pub adapts_timing: bool,
     /// True if the system is built before each test.
@@ -89,7 +136,16 @@ pub(super) struct SearchSpace {
 
 impl SearchSpace {
     /// Finds the choices by resolving tests, so that it agrees with `tribunal run` on what is possible.
-    pub fn probe(base: &RunConfig, shards: u64) -> anyhow::Result<Self> {
+    pub fn probe(given: &RunConfig, shards: u64) -> anyhow::Result<Self> {
+        ensure!(
+            given.bandwidth.is_none(),
+            "a search chooses the bandwidth; set search.tolerates.slow_links = true, or use `tribunal run --bandwidth`"
+        );
+        let base = &RunConfig {
+            filesystem: given.filesystem.clone().filter(|_| given.crash_test),
+            torn_sectors: given.torn_sectors && given.crash_test,
+            ..given.clone()
+        };
         let registry = Registry::default();
         let resolve = |change: &dyn Fn(&mut RunConfig)| {
             let mut config = sample_config(base);
@@ -165,10 +221,43 @@ impl SearchSpace {
         table.options = varied_options(base, &table);
         let volatile = resolve(&|config| config.disk = Some(DiskMode::Volatile.name().to_owned()));
         let takes_catchup_entries = resolve(&|config| config.snapshot_catchup_entries = Some(10)).is_ok();
+        let can_be_weakened = |name: &&String| {
+            let weaker = resolve(&|config| {
+                config.workload = Some((*name).clone());
+                config.consistency = Some(EVENTUAL.to_owned());
+            });
+            let is_weak = usual
+                .system
+                .guarantees
+                .get(*name)
+                .is_some_and(|model| model == EVENTUAL);
+            base.consistency.is_none() && !is_weak && weaker.is_ok()
+        };
+        let usual_kinds = usual
+            .nemesis
+            .kinds
+            .intersection(&kinds)
+            .map(|kind| kind.name().to_owned());
         let mut space = Self {
             base: base.clone(),
+            crash_test: RunConfig {
+                crash_test: true,
+                nodes: Some(usual.cluster.nodes),
+                nemesis: None,
+                final_restart: false,
+                ..given.clone()
+            },
+            usual_faults: usual_kinds.chain(usual.nemesis.custom.clone()).collect(),
+            survives_restart: kinds.contains(&FaultKind::Kill)
+                && usual.may_kill_all()
+                && widest.nemesis.fixed_schedule.is_none(),
+            weakenable: workloads.iter().filter(can_be_weakened).cloned().collect(),
+            value_bytes_max: match usual.system.takes_etcd_flags() {
+                true => base.value_bytes.unwrap_or(slow_links::VALUE_BYTES),
+                false => usual.padded_value_bytes(),
+            },
             backend,
-            required: Requirements::new(base, &usual, &kinds),
+            required: Requirements::new(given, &usual, &kinds),
             workloads,
             faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
             maintenance: Vec::new(),
@@ -192,8 +281,27 @@ impl SearchSpace {
         }
         let works = |trigger: &str| resolve(&|config| config.trigger = vec![trigger.to_owned()]).is_ok();
         let has_triggers = base.trigger.is_empty() && kinds.contains(&FaultKind::Kill) && works("crash-points");
-        let has_scenarios = has_triggers && (!is_narrowed || SCENARIO_KINDS.iter().all(|kind| kinds.contains(kind)));
-        space.add_strategies(&kinds, &widest.nemesis.custom, has_triggers, has_scenarios);
+        space.add_strategies(&kinds, &widest.nemesis.custom, has_triggers);
+
+        // The weights give the tours a quarter of the time, and the crash tests a third.
+        let is_cluster = usual.cluster.nodes > 1;
+        let may_tour = has_triggers
+            && space.survives_restart
+            && (!is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate));
+        if may_tour && is_cluster {
+            space.add("scenarios", 12, FaultChoice::Tour { has_stalls: false });
+            if !is_narrowed && works(STALL) {
+                space.add("stalls", 10, FaultChoice::Tour { has_stalls: true });
+            }
+        }
+        if may_tour && space.allows_crash_tests(is_cluster) {
+            space.add("crash-test", 30, FaultChoice::CrashTest);
+        }
+
+        let has_slow_links = usual.system.promises_progress_on_slow_links || space.table.tolerates_slow_links;
+        if has_slow_links && kinds.contains(&FaultKind::LinkSlow) && base.trigger.is_empty() {
+            space.add("slow-links", 6, FaultChoice::SlowLinks);
+        }
         if !is_narrowed {
             let sequences = extensions.nemesis.sequences.keys().map(String::as_str);
             for name in sequences.chain(Script::ALL.map(Script::name)) {
@@ -208,14 +316,17 @@ impl SearchSpace {
         Ok(space)
     }
 
+    fn allows_crash_tests(&self, is_cluster: bool) -> bool {
+        // Only the system file can limit a crash test to plain kills, and only that of a cluster.
+        let has_fair_crashes = !self.forbidden.contains(&Assumption::PowerFailures)
+            || self.crash_test.filesystem.is_some()
+            || is_cluster && self.table.not_tolerated.contains(&Assumption::PowerFailures);
+        let has_time = self.base.time_limit.is_none_or(|limit| limit >= CRASH_TEST_TIME_MIN);
+        has_fair_crashes && has_time && sample_config(&self.crash_test).test(&Registry::default()).is_ok()
+    }
+
     /// Adds the strategies for these faults. Those that find the most come first, for short budgets.
-    fn add_strategies(
-        &mut self,
-        kinds: &BTreeSet<FaultKind>,
-        custom: &[String],
-        has_triggers: bool,
-        has_scenarios: bool,
-    ) {
+    fn add_strategies(&mut self, kinds: &BTreeSet<FaultKind>, custom: &[String], has_triggers: bool) {
         let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for kind in kinds {
             groups.entry(kind.group()).or_default().push(kind.name().to_owned());
@@ -231,11 +342,7 @@ impl SearchSpace {
         }
         if has_triggers {
             self.add("one-trigger", 5, FaultChoice::OneTrigger);
-        }
-        for (trigger, weight, is_possible) in [("scenarios", 3, has_scenarios), ("crash-points", 5, has_triggers)] {
-            if is_possible {
-                self.add(trigger, weight, FaultChoice::Trigger(trigger));
-            }
+            self.add("crash-points", 6, FaultChoice::CrashPoints);
         }
         if self.faults.len() > 1 {
             self.add("mixed", 4, FaultChoice::Mixed);
@@ -263,6 +370,8 @@ impl SearchSpace {
                 too_short.time_limit = Some(Duration::from_millis(1));
                 time_needed(&too_short.test(&Registry::default())).unwrap_or_default()
             }
+            FaultChoice::Tour { .. } => TOUR_TIME_MIN,
+            FaultChoice::CrashTest | FaultChoice::SlowLinks => CRASH_TEST_TIME_MIN,
             _ => Duration::ZERO,
         };
         if self.strategies.len() < STRATEGIES_MAX {
@@ -272,6 +381,22 @@ impl SearchSpace {
                 faults,
                 time_limit_min,
             });
+        }
+    }
+
+    /// Switches to the strategies of an earlier plan, if it has all of them.
+    pub fn keep_strategies(&mut self, plan: &CampaignPlan) {
+        // Earlier releases had scenarios where no tour is possible.
+        let find = |name: &str| self.strategies.iter().find(|strategy| strategy.name == name);
+        let kept = plan.cases.iter().map(|case| {
+            let strategy = find(&case.name).or(find("crash-points").filter(|_| case.name == "scenarios"))?;
+            Some(Strategy {
+                name: case.name.clone(),
+                ..strategy.clone()
+            })
+        });
+        if let Some(kept) = kept.collect() {
+            self.strategies = kept;
         }
     }
 

@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
-use tribunal_history::campaign::{CampaignRun, CampaignSummary};
+use tribunal_checker::convergence::EVENTUAL;
+use tribunal_history::campaign::{CampaignRun, CampaignSummary, Failure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::campaign::Notes;
 
-use super::draw::TestFeature;
+use super::causes::{Causes, Occurrence};
+use super::draw::{TestFeature, workload_of};
+use super::grid;
 use super::journal::{Entry, SmallestTest};
 use super::observed::leaves_workload_untested;
 use super::required::{Exercised, Requirements};
+use crate::batch::matching::is_lost_write;
 use crate::batch::results::OwnCoverage;
 use crate::support::counted;
 use crate::verdict::outcome::add_up;
@@ -30,6 +34,15 @@ pub(crate) struct SearchSummary {
     possible: BTreeSet<TestFeature>,
     exercised: Exercised,
     smallest: BTreeMap<String, SmallestTest>,
+    causes: Causes,
+    /// The lost writes that are listed as failures of their own.
+    losses: BTreeSet<String>,
+    /// The notes that have only the grid so far.
+    grid: Notes,
+    /// For each workload, the number of tests that checked only eventual consistency.
+    weak_tests: BTreeMap<String, usize>,
+    /// The reason why the last crash test that could not try any state did so.
+    obstacle: Option<String>,
     /// The kinds of file operation, each with whether any test crashed a node at it.
     crash_points: BTreeMap<String, bool>,
     /// The numbers of tests, and of those that were inconclusive or tested too little.
@@ -39,6 +52,8 @@ pub(crate) struct SearchSummary {
     has_complete_test: bool,
     /// The headline of the last such test.
     last_undecided: Option<String>,
+    /// The directories of the tests that were cut off, or could not run.
+    undecided_dirs: Vec<String>,
     /// `None` in the journal of an earlier release.
     required: Option<Requirements>,
     /// The properties of all tests, added up.
@@ -49,12 +64,28 @@ pub(crate) struct SearchSummary {
 
 impl SearchSummary {
     pub fn new(entries: Vec<Entry>) -> Self {
-        let mut summary = Self::default();
+        let mut summary = Self {
+            grid: Notes::of_search(),
+            ..Self::default()
+        };
+        let mut examples = Vec::new();
         for entry in entries {
             match entry {
                 Entry::Space(features) => summary.possible.extend(features),
                 Entry::Required(required) => summary.required = Some(required),
                 Entry::Test(test) => {
+                    test.occurrences().for_each(|id| summary.causes.add(id));
+                    grid::add_test(&mut summary.grid, &test);
+                    if test
+                        .exercised
+                        .contains(&TestFeature::Setting(format!("consistency={EVENTUAL}")))
+                    {
+                        *summary
+                            .weak_tests
+                            .entry(workload_of(&test.features).to_owned())
+                            .or_default() += 1;
+                    }
+                    summary.obstacle = test.obstacle.or(summary.obstacle);
                     for (name, is_tried) in test.crash_points {
                         *summary.crash_points.entry(name).or_default() |= is_tried;
                     }
@@ -69,19 +100,48 @@ impl SearchSummary {
                         *summary.exercised.entry(feature).or_default() += 1;
                     }
                 }
-                Entry::Smallest(test) => {
-                    let rank = |test: &SmallestTest| (test.simplifications, test.tries);
-                    if summary
-                        .smallest
-                        .get(&test.failure)
-                        .is_none_or(|known| rank(known) <= rank(&test))
-                    {
-                        summary.smallest.insert(test.failure.clone(), test);
-                    }
-                }
+                Entry::Smallest(test) => examples.push(test),
+                Entry::CrashStates(_) => {}
             }
         }
+        summary.smallest = summary.causes.smallest_tests(examples);
+        grid::add_gaps(&mut summary.grid, &summary.possible);
         summary
+    }
+
+    /// Gives the failures of a run the IDs of their causes, which are known only now that all tests have ended.
+    fn name_by_cause(&mut self, failures: &mut [Failure]) {
+        let causes = &self.causes;
+        causes.separate(failures);
+        for failure in failures {
+            // Which check sees a loss first is a matter of chance.
+            if failure.after.is_none() && is_lost_write(&failure.id) {
+                let is_same_loss =
+                    |id: &str| is_from_final_reads(&failure.id) && causes.may_share_a_bug(id, &failure.id);
+                failure.after = self.losses.iter().find(|id| is_same_loss(id)).cloned();
+                self.losses.extend(failure.after.is_none().then(|| failure.id.clone()));
+            }
+            failure.id = causes.listed_id(&failure.id);
+            failure.after = failure
+                .after
+                .as_ref()
+                .map(|id| causes.listed_id(id))
+                .filter(|id| *id != failure.id);
+        }
+    }
+
+    /// Tells the user how to declare the weaker model, if the search has turned to it because of this failure.
+    fn weaker_model_note(&self, smallest: &SmallestTest) -> Option<String> {
+        let workload = workload_of(&smallest.features);
+        let tests = self
+            .weak_tests
+            .get(workload)
+            .filter(|_| Occurrence::of(&smallest.failure).is_stale_read())?;
+        Some(format!(
+            "because of this, {} checked only eventual consistency; if the store allows stale reads, set \
+             guarantees.{workload} = \"eventual\" in its system file",
+            counted(*tests, "test")
+        ))
     }
 
     fn enough_tests(&self) -> Property {
@@ -119,6 +179,7 @@ impl SearchSummary {
 impl OwnCoverage for SearchSummary {
     fn count(&mut self, run: &mut CampaignRun) {
         self.tests += 1;
+        self.name_by_cause(&mut run.failures);
         self.has_complete_test |= run.outcome != RunOutcome::Violation;
 
         // Some other test may supply any other missing witness.
@@ -132,6 +193,7 @@ impl OwnCoverage for SearchSummary {
         {
             self.undecided += 1;
             self.last_undecided = Some(run.headline.clone());
+            self.undecided_dirs.extend(run.dir.clone());
         }
         self.unexercised = unexercised.map(|one| one.detail.clone()).or(self.unexercised.take());
 
@@ -163,6 +225,7 @@ impl OwnCoverage for SearchSummary {
         let mut properties = vec![self.enough_tests(), workloads];
         properties.extend(required.of_faults(&self.exercised, &self.unreached("faults")));
         properties.extend(required.of_options());
+        properties.extend(required.of_crash_tests(&self.exercised, self.obstacle.as_deref()));
         properties.extend_from_slice(&self.properties);
         allow(&required.allowed, &mut properties);
         properties
@@ -177,7 +240,7 @@ impl OwnCoverage for SearchSummary {
 
     /// Makes the smallest test of each failure its first example, and returns the notes for the reports.
     fn annotate(&self, summary: &mut CampaignSummary) -> Notes {
-        let mut notes = Notes::of_search();
+        let mut notes = self.grid.clone();
         for failure in summary.failures.iter_mut().filter(|failure| failure.runs > 0) {
             let Some(smallest) = self.smallest.get(&failure.id) else {
                 continue;
@@ -187,7 +250,7 @@ impl OwnCoverage for SearchSummary {
                 .retain(|example| example.command != smallest.run.command);
             failure.examples.insert(0, smallest.run.clone());
             failure.sentence.clone_from(&smallest.run.sentence);
-            for note in describe(smallest) {
+            for note in describe(smallest).into_iter().chain(self.weaker_model_note(smallest)) {
                 notes.add_to_failure(&failure.id, note);
             }
         }
@@ -209,6 +272,12 @@ impl OwnCoverage for SearchSummary {
                 self.tests
             ));
         }
+        tried.extend(
+            self.undecided_dirs
+                .iter()
+                .take(NAMED_MAX)
+                .map(|dir| format!("did not finish: {dir}")),
+        );
         notes.add_section("Tried (number of tests)", tried);
         let missed = self
             .possible
@@ -222,6 +291,11 @@ impl OwnCoverage for SearchSummary {
             _ if untried.is_empty() => {}
             _ => missed.push(format!("crash points: {}", untried.join(", "))),
         }
+        missed.extend(
+            self.obstacle
+                .iter()
+                .map(|reason| format!("a crash test could not run: {reason}")),
+        );
         let is_gap = |one: &&Property| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass;
         for gap in self.properties.iter().filter(is_gap).filter(|_| self.has_complete_test) {
             // What follows a semicolon is a list of details, and advice for a single run.
@@ -236,7 +310,20 @@ impl OwnCoverage for SearchSummary {
     }
 }
 
+fn is_from_final_reads(id: &str) -> bool {
+    [BuiltIn::Durability.id(), EVENTUAL].contains(&id.split('/').next().unwrap_or_default())
+}
+
 fn describe(smallest: &SmallestTest) -> Vec<String> {
+    if smallest.features.contains(&TestFeature::CrashTest) {
+        return vec![match smallest.crash_state {
+            Some(number) => format!(
+                "found by a crash test; to start that state again, pass findings/{number} in its directory to `tribunal rerun`"
+            ),
+            None => "found during the tour of a crash test".to_owned(),
+        }];
+    }
+
     let rate = match smallest.tries {
         0 => "the search ended before it was repeated".to_owned(),
         tries => format!(
@@ -271,6 +358,8 @@ fn name(feature: &TestFeature) -> (&'static str, String) {
     match feature {
         TestFeature::Workload(name) => ("workloads", name.clone()),
         TestFeature::Fault(name) => ("faults", name.clone()),
+        TestFeature::FinalRestart => ("restarts", "at the end".to_owned()),
+        TestFeature::CrashTest => ("restarts", "from the states of a crash test".to_owned()),
         TestFeature::Trigger(name) => ("triggers", name.clone()),
         TestFeature::Setting(name) => ("settings", name.clone()),
         TestFeature::Assumes(assumption) => ("claims", assumption.words().0.replace('_', " ")),

@@ -183,10 +183,20 @@ fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
 /// Returns the sets of causes to start from, the most promising first. The last one is the original run.
 fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<Cause>> {
     let (triggers, custom) = (&nemesis.triggers.triggers, nemesis.custom_names());
-    let with = |triggers: Vec<Trigger>| {
+    let with = |steps: &[Step], triggers: Vec<Trigger>| {
         let steps = steps.iter().cloned().map(Cause::Step);
         steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
     };
+
+    // A fault that started after the violation cannot have caused it.
+    let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
+    let started = report.faults.iter().filter(|fault| fault.start_ns <= found_ns);
+    let last = started
+        .map(|fault| fault.step as usize)
+        .filter(|step| *step < steps.len())
+        .max();
+    let earlier = &steps[..last.map_or(0, |last| last + 1)];
+
     let mut candidates = Vec::new();
     if triggers.iter().any(Trigger::is_search)
         && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
@@ -196,10 +206,11 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec
                 .into_iter()
                 .filter_map(|text| Trigger::parse(text, &custom).ok())
                 .collect();
-            candidates.extend((!tried.is_empty()).then(|| with(tried)));
+            candidates.extend((!tried.is_empty()).then(|| with(earlier, tried)));
         }
     }
-    candidates.push(with(triggers.clone()));
+    candidates.extend((earlier.len() < steps.len()).then(|| with(earlier, triggers.clone())));
+    candidates.push(with(steps, triggers.clone()));
     candidates
 }
 

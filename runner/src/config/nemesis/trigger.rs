@@ -10,10 +10,14 @@ use tribunal_nemesis::{Plan, fault_name};
 
 use crate::config::fault::on_nodes;
 
-/// The trigger that generates scenarios from several kinds of fault.
+/// The trigger that runs the tour, and its earlier name.
+pub(crate) const TOUR: &str = "tour";
 const SCENARIOS: &str = "scenarios";
 
-const OPERATIONS: [&str; 6] = ["create", "write", "truncate", "sync", "rename", "delete"];
+/// The name of a stall, in a trigger and in the history.
+pub(crate) const STALL: &str = "stall";
+
+const OPERATIONS: [&str; 7] = ["create", "write", "truncate", "sync", "rename", "delete", "open"];
 
 /// The beginning of the name of a point that is a log line.
 pub(crate) const LOG_PREFIX: &str = "on log-kind ";
@@ -41,8 +45,17 @@ pub(crate) struct Trigger {
     /// True if it fires only on a node that is recovering from a triggered fault.
     pub is_in_recovery: bool,
     pub event: Event,
-    /// True if its scenarios use other faults besides kills.
-    pub generates_scenarios: bool,
+    pub kind: TriggerKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TriggerKind {
+    /// The nemesis injects the fault.
+    Fault,
+    /// The file operation of the event waits.
+    Stall,
+    /// The tour chooses the faults and their times, so the other fields mean nothing.
+    Tour,
 }
 
 /// The nodes that a triggered fault hits.
@@ -90,7 +103,7 @@ pub(crate) enum SyntaxError {
     TooLong,
     #[error(
         "expected {known} or another fault at the start, found {found:?}; for example, `kill before rename *.snap`, \
-         `crash-points` or `scenarios`"
+         `crash-points` or `tour`"
     )]
     Fault { found: String, known: String },
     #[error("{0} cannot hit the node of an event; use a sequence with a step that has `when`")]
@@ -99,6 +112,10 @@ pub(crate) enum SyntaxError {
     Time { keyword: String, found: String },
     #[error("crash points are tried in recoveries anyway; remove `in-recovery`")]
     CrashPointsInRecovery,
+    #[error("a stall holds one sync or open; write `stall [for TIME] [once] before sync|open [GLOB]`, or just `stall`")]
+    Stall,
+    #[error("only a stall can wait for `open`, as in `stall before open *.snap`")]
+    Open,
     #[error("{0} hits one node; use the target `node`, `other` or `leader`")]
     TooManyNodes(FaultKind),
     #[error("expected an event, found {0:?}; events are {EVENTS}")]
@@ -122,12 +139,22 @@ pub(crate) enum SyntaxError {
 impl Trigger {
     /// Returns the name of its fault, unless that is a built-in kind.
     pub fn custom_fault(&self) -> Option<&str> {
-        (self.fault.kind() == FaultKind::Recorded).then(|| fault_name(&self.fault))
+        (self.kind == TriggerKind::Fault && self.fault.kind() == FaultKind::Recorded).then(|| fault_name(&self.fault))
     }
 
     /// Returns true if it chooses its own events.
     pub fn is_search(&self) -> bool {
-        matches!(self.event, Event::CrashPoints)
+        self.kind != TriggerKind::Tour && matches!(self.event, Event::CrashPoints)
+    }
+
+    fn is_valid_stall(&self) -> bool {
+        let can_stall = match self.event {
+            Event::File {
+                is_before, operation, ..
+            } => is_before && ["sync", "open"].contains(&operation),
+            _ => self.is_search(),
+        };
+        can_stall && matches!(self.target, None | Some(Target::Node)) && self.delay.is_none() && !self.is_in_recovery
     }
 }
 
@@ -173,11 +200,16 @@ impl Trigger {
     /// Parses a trigger whose fault is a built-in one, or has one of the `custom` names.
     pub fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
         let (name, mut rest) = match check_line(text)? {
-            "crash-points" | SCENARIOS => ("kill", "at crash-points"),
+            "crash-points" | TOUR | SCENARIOS => ("kill", "at crash-points"),
             text => word(text),
         };
+        let kind = match text.trim() {
+            TOUR | SCENARIOS => TriggerKind::Tour,
+            _ if name == STALL && !custom.contains(&name) => TriggerKind::Stall,
+            _ => TriggerKind::Fault,
+        };
         let fault = match name.parse::<FaultKind>().ok() {
-            _ if custom.contains(&name) => Fault::Recorded { name: name.to_owned() },
+            _ if custom.contains(&name) || kind == TriggerKind::Stall => Fault::Recorded { name: name.to_owned() },
             Some(kind) => drawn_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
             None => {
                 let (found, known) = (
@@ -218,7 +250,11 @@ impl Trigger {
                 _ => break,
             };
         }
-        let event = rest.parse()?;
+        let event = match kind {
+            TriggerKind::Stall if rest.is_empty() => Event::CrashPoints,
+            TriggerKind::Stall => any_event(rest)?,
+            TriggerKind::Fault | TriggerKind::Tour => rest.parse()?,
+        };
         if is_in_recovery && matches!(event, Event::CrashPoints) {
             return Err(SyntaxError::CrashPointsInRecovery);
         }
@@ -226,7 +262,7 @@ impl Trigger {
         if hits_one_node && matches!(target, Some(Target::Majority | Target::All)) {
             return Err(SyntaxError::TooManyNodes(fault.kind()));
         }
-        Ok(Self {
+        let trigger = Self {
             fault,
             target,
             duration,
@@ -234,8 +270,12 @@ impl Trigger {
             is_once,
             is_in_recovery,
             event,
-            generates_scenarios: text.trim() == SCENARIOS,
-        })
+            kind,
+        };
+        if kind == TriggerKind::Stall && !trigger.is_valid_stall() {
+            return Err(SyntaxError::Stall);
+        }
+        Ok(trigger)
     }
 }
 
@@ -243,20 +283,27 @@ impl FromStr for Event {
     type Err = SyntaxError;
 
     fn from_str(text: &str) -> Result<Self, SyntaxError> {
-        let (first, rest) = word(check_line(text)?);
-        match (first, word(rest)) {
-            ("before" | "after", _) => file_event(first == "before", rest),
-            ("on", ("log" | "log-kind", "")) => Err(SyntaxError::NoPattern),
-            ("on", ("log", pattern)) => Regex::new(pattern)
-                .map(Self::Log)
-                .map_err(|error| SyntaxError::Pattern(pattern.to_owned(), error)),
-            ("on", ("log-kind", kind)) => Ok(Self::LogKind(kind.to_owned())),
-            ("on", ("leader-change", "")) => Ok(Self::LeaderChange),
-            ("on", ("restart", "")) => Ok(Self::Restart),
-            ("on", ("catch-up", "")) => Ok(Self::CatchUp),
-            ("at", ("crash-points", "")) => Ok(Self::CrashPoints),
-            _ => Err(SyntaxError::Event(text.trim().to_owned())),
+        match any_event(text)? {
+            Self::File { operation: "open", .. } => Err(SyntaxError::Open),
+            event => Ok(event),
         }
+    }
+}
+
+fn any_event(text: &str) -> Result<Event, SyntaxError> {
+    let (first, rest) = word(check_line(text)?);
+    match (first, word(rest)) {
+        ("before" | "after", _) => file_event(first == "before", rest),
+        ("on", ("log" | "log-kind", "")) => Err(SyntaxError::NoPattern),
+        ("on", ("log", pattern)) => Regex::new(pattern)
+            .map(Event::Log)
+            .map_err(|error| SyntaxError::Pattern(pattern.to_owned(), error)),
+        ("on", ("log-kind", kind)) => Ok(Event::LogKind(kind.to_owned())),
+        ("on", ("leader-change", "")) => Ok(Event::LeaderChange),
+        ("on", ("restart", "")) => Ok(Event::Restart),
+        ("on", ("catch-up", "")) => Ok(Event::CatchUp),
+        ("at", ("crash-points", "")) => Ok(Event::CrashPoints),
+        _ => Err(SyntaxError::Event(text.trim().to_owned())),
     }
 }
 
@@ -291,8 +338,8 @@ fn file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
 
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.generates_scenarios {
-            return f.write_str(SCENARIOS);
+        if self.kind == TriggerKind::Tour {
+            return f.write_str(TOUR);
         }
         f.write_str(fault_name(&self.fault))?;
         if let Some((name, _)) = TARGETS.iter().find(|(_, target)| Some(*target) == self.target) {
@@ -309,6 +356,9 @@ impl fmt::Display for Trigger {
         }
         for (keyword, is_set) in [(" once", self.is_once), (" in-recovery", self.is_in_recovery)] {
             f.write_str(if is_set { keyword } else { "" })?;
+        }
+        if self.kind == TriggerKind::Stall && self.is_search() {
+            return Ok(());
         }
         write!(f, " {}", self.event)
     }
@@ -367,12 +417,15 @@ mod tests {
             "wipe majority on restart",
             "restart on catch-up",
             "link-delay leader for 2s on leader-change",
-            "scenarios",
+            "tour",
+            "stall",
+            "stall for 3s once before 2nd open *.snap",
             "kill other in-recovery on restart",
             "kill on log-kind # became leader",
         ] {
             assert_eq!(parsed(text).as_deref(), Ok(text));
         }
+        assert_eq!(parsed("scenarios").as_deref(), Ok("tour"));
         assert_eq!(parsed(" crash-points ").as_deref(), Ok("kill at crash-points"));
     }
 
@@ -391,6 +444,9 @@ mod tests {
             ("kill before sync [", "invalid glob"),
             ("kill on log (", "invalid regular expression"),
             ("pause all on restart", "hits one node"),
+            ("stall before rename", "one sync or open"),
+            ("stall leader before sync", "one sync or open"),
+            ("kill before open", "only a stall"),
             ("kill on log a\nb", "one line"),
         ] {
             assert!(
@@ -404,15 +460,15 @@ mod tests {
     #[test]
     fn random_words_are_rejected_or_printed_in_a_form_that_parses() {
         let words: Vec<&str> =
-            "all other in-recovery for delay 0s 1.5s once before before after after on log log sync sync 4294967295th 13 * é ( \t restart"
+            "all other in-recovery for delay 0s 1.5s once before before after after on log log sync sync open 4294967295th 13 * é ( \t restart"
                 .split(' ')
                 .collect();
         let (mut rng, mut valid) = (rand_chacha::ChaCha8Rng::seed_from_u64(1), 0);
-        for _ in 0..30_000 {
+        for fault in ["kill", "kill", "stall"].into_iter().cycle().take(45_000) {
             let chosen: Vec<&str> = (0..rng.random_range(0..6))
                 .filter_map(|_| words.choose(&mut rng).copied())
                 .collect();
-            if let Ok(text) = parsed(&format!("kill {}", chosen.join(" "))) {
+            if let Ok(text) = parsed(&format!("{fault} {}", chosen.join(" "))) {
                 assert_eq!(parsed(&text), Ok(text));
                 valid += 1;
             }

@@ -1,17 +1,12 @@
 //! The triggers of a run.
 
-use tribunal_history::{Fault, FaultKind, Select, Step};
+use tribunal_history::{Fault, Select, Step};
 
-use super::trigger::{Event, Trigger};
+use super::trigger::{Event, Trigger, TriggerKind};
 use crate::config::spec::RunSpec;
 
-/// The faults from which scenarios are generated, with their weights. Only a kill loses state, so it is the most common.
-pub(crate) const SCENARIO_FAULTS: [(FaultKind, u32); 4] = [
-    (FaultKind::Kill, 6),
-    (FaultKind::Isolate, 2),
-    (FaultKind::Pause, 1),
-    (FaultKind::Restart, 1),
-];
+/// A kill whose nodes are chosen later.
+pub(crate) const KILL: Fault = Fault::Kill { select: Select::All };
 
 /// The triggers of a test.
 #[derive(Clone, Debug, Default)]
@@ -23,11 +18,17 @@ pub(crate) struct TriggerSet {
     pub is_observed: bool,
     /// True if the nodes get disks on which their file operations can be seen.
     pub needs_disks: bool,
-    /// The faults that generated scenarios may use, with their weights.
-    pub scenario_faults: Vec<(FaultKind, u32)>,
 }
 
 impl TriggerSet {
+    pub fn of_kind(&self, kind: TriggerKind) -> Vec<Trigger> {
+        self.triggers
+            .iter()
+            .filter(|trigger| trigger.kind == kind)
+            .cloned()
+            .collect()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.triggers.is_empty() && self.steps.is_empty() && !self.is_observed
     }

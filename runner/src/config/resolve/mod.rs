@@ -6,6 +6,7 @@
 pub(crate) mod crash_test;
 pub mod ignored;
 mod nemesis;
+pub(crate) mod slow_links;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timing;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options, convergence};
+use tribunal_history::FaultKind;
 use tribunal_workload::definition::{Profile, Protocol, Workload};
 use tribunal_world_process::{DiskMode, Snapshots};
 
@@ -31,7 +33,8 @@ use crate::config::extensions::Extensions;
 use crate::config::nemesis::tables::SequenceFile;
 use crate::config::settings::values::{LoadShape, consistency};
 use crate::config::spec::{
-    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, RunRecord, RunSpec, Unavailable,
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, PileUpSpec, RunRecord, RunSpec,
+    Unavailable,
 };
 use crate::config::{Check, ClientFactory, Registry, RunConfig};
 use crate::verdict::untested::Gap;
@@ -41,6 +44,9 @@ pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
 
 /// Number of operations that clients must issue within `--max-outage`, so that some of them are writes.
 const OPERATIONS_PER_OUTAGE_MIN: f64 = 30.0;
+
+/// Number of clients in a race: one that keeps the node busy, and those that compete behind it.
+const RACERS: u32 = 4;
 
 /// Everything that the user asked for, with the files that it names already read.
 pub(crate) struct Request<'a> {
@@ -80,10 +86,11 @@ impl Selection {
 
 /// Validates every setting, looks up every name, and fills in the defaults.
 pub(crate) fn resolve(
-    request: Request<'_>,
+    mut request: Request<'_>,
     capabilities: Capabilities,
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
+    slow_links::imply_settings(&mut request.config, &capabilities)?;
     let (config, defaults) = (&request.config, &capabilities.defaults);
     require_features(config, &capabilities)?;
     let name = config
@@ -114,6 +121,7 @@ pub(crate) fn resolve(
         value_bytes: config.value_bytes.unwrap_or(defaults.value_bytes),
         rate: config.rate.unwrap_or(defaults.rate),
         kept_operations: None,
+        pile_ups: PileUpSpec::default(),
         workload,
     };
     ensure!(
@@ -169,12 +177,53 @@ pub(crate) fn resolve(
     prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
+    slow_links::schedule(&mut spec);
     timing::resolve(&mut spec)?;
+    check_final_restart(&spec, &capabilities)?;
+    spec.clients.pile_ups = pile_ups(&spec);
     record_resolved_defaults(&mut spec, defaults);
     if request.selection.is_generated {
         spec.omit_ignored_flags();
     }
     Ok(spec)
+}
+
+fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+    if !spec.config.final_restart {
+        return Ok(());
+    }
+    ensure!(
+        capabilities.faults.contains(&FaultKind::Kill) && !spec.system.has_virtual_time && !spec.config.crash_test,
+        "--final-restart needs a live run on nodes that Tribunal can kill; leave it out"
+    );
+    ensure!(
+        spec.may_kill_all(),
+        "--final-restart kills all nodes, which an exclusion rules out; leave it out, or add --exclude none"
+    );
+    Ok(())
+}
+
+/// Returns the extra clients of a run, as far as their requests could show a violation.
+fn pile_ups(spec: &RunSpec) -> PileUpSpec {
+    let config = &spec.config;
+    let is_wanted = !config.no_pile_ups && !config.crash_test && spec.clients.count > 1;
+    if !is_wanted || !spec.system.takes_extra_clients || !spec.clients.workload.profile().supports_pile_ups {
+        return PileUpSpec::default();
+    }
+
+    let can_race = spec.functions().is_none_or(|functions| functions.contains("cas")) && spec.mix(0).swaps > 0;
+    let triggered = spec
+        .nemesis
+        .triggers
+        .triggers
+        .iter()
+        .map(|trigger| trigger.fault.kind());
+    let has_pauses = triggered.chain(spec.nemesis.kinds.clone()).contains(&FaultKind::Pause);
+    let can_read_stale = has_pauses && spec.cluster.nodes > 1 && !spec.checks.allows_stale_reads();
+    PileUpSpec {
+        racers: if can_race { RACERS } else { 0 },
+        readers: if can_read_stale { spec.cluster.nodes.into() } else { 0 },
+    }
 }
 
 /// Makes sure that the workload and the faults can show an outage that exceeds `--max-outage`.

@@ -7,8 +7,8 @@ use tribunal_nemesis::Plan;
 
 use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
 use crate::config::capabilities::{Capabilities, Feature, Leadership};
-use crate::config::nemesis::trigger::{Event, Target, Trigger};
-use crate::config::nemesis::trigger_set::{SCENARIO_FAULTS, TriggerSet, may_target};
+use crate::config::nemesis::trigger::{Event, Target, Trigger, TriggerKind};
+use crate::config::nemesis::trigger_set::{TriggerSet, may_target};
 use crate::config::spec::{OptionalRequest, RunSpec};
 
 /// The value of `--trigger` that records crash points without trying them.
@@ -25,7 +25,16 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
         let checked = check(trigger, spec, capabilities);
         checked.map_err(|error| anyhow!("cannot use the trigger `{trigger}`: {error}"))?;
     }
-    let events = set.triggers.iter().map(|trigger| &trigger.event);
+
+    // One node has no tour but its maintenance, so its recovery is tested at crash points.
+    for trigger in &mut set.triggers {
+        if trigger.kind == TriggerKind::Tour && spec.cluster.nodes == 1 {
+            trigger.kind = TriggerKind::Fault;
+        }
+    }
+
+    let waiting = set.triggers.iter().filter(|trigger| trigger.kind != TriggerKind::Tour);
+    let events = waiting.map(|trigger| &trigger.event);
     let events = events.chain(set.steps.iter().map(|(_, event)| event)).collect_vec();
     ensure!(
         spec.system.leadership != Leadership::Unknown
@@ -33,7 +42,8 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
         "`on leader-change` needs a `leader` command in the system file"
     );
     // Only Tribunal's file system shows file operations. Crash points can do with log lines alone.
-    let needs_files = events.iter().any(|event| matches!(event, Event::File { .. }));
+    let needs_files =
+        events.iter().any(|event| matches!(event, Event::File { .. })) || !set.of_kind(TriggerKind::Stall).is_empty();
     let has_points = set.is_observed || events.iter().any(|event| matches!(event, Event::CrashPoints));
     let probe = capabilities.volatile_disks.as_ref();
     if let Some(probe) = probe.filter(|_| needs_files || has_points) {
@@ -43,8 +53,6 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
             Some(reason) => spec.do_without(OptionalRequest::FileEvents, reason),
         }
     }
-    let is_usable = |(kind, _): &(FaultKind, u32)| capabilities.faults.contains(kind) && fits_cluster(*kind, spec);
-    set.scenario_faults = SCENARIO_FAULTS.into_iter().filter(is_usable).collect();
     spec.nemesis.triggers = set;
     Ok(())
 }

@@ -95,6 +95,9 @@ pub struct RunConfig {
     /// model allows stale reads]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) write_once_keys: bool,
+    /// Leave out the extra clients that send conflicting writes at once, and read from a node as its pause ends
+    #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
+    pub(crate) no_pile_ups: bool,
     /// How long to run the workload under faults [default: 30s; 60s in simulation]
     #[arg(help_heading = WORKLOAD, alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
@@ -123,10 +126,17 @@ pub struct RunConfig {
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     pub(crate) exclude: Vec<String>,
     /// Start a fault on an event, as in `kill before rename *.snap` or `pause on log became leader`. `crash-points`
-    /// finds the events and tries the rarest first, and `scenarios` starts random sequences of faults at them. Can be repeated [default: the triggers of the system file]
+    /// finds the events and tries the rarest first, and `tour` takes the cluster through its recovery paths. Can be repeated [default: the triggers of the system file]
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
     #[serde(serialize_with = "as_lines")]
     pub(crate) trigger: Vec<String>,
+    /// At the end, read every key, kill and restart all nodes, and read again
+    #[arg(help_heading = FAULTS, hide_short_help = true, long)]
+    pub(crate) final_restart: bool,
+    /// Instead of other faults, limit each link between nodes to this many bytes per second, and check that large writes
+    /// still succeed
+    #[arg(help_heading = FAULTS, hide_short_help = true, long, value_parser = size, value_name = "SIZE")]
+    pub(crate) bandwidth: Option<u64>,
     /// Seed for the faults and requests [default: random]
     #[arg(help_heading = FAULTS, long)]
     pub(crate) seed: Option<u64>,
@@ -231,6 +241,14 @@ pub struct RunConfig {
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub(crate) fail_fast: bool,
+    /// Kills the nodes at the end, instead of waiting for them to shut down.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) skips_shutdown: bool,
+    /// Leaves out the search for the request that made the replicas diverge.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) skips_narrowing: bool,
 }
 
 /// Parses the name of a directory, which must not lead out of the directory above.

@@ -36,6 +36,14 @@ impl RunConfig {
         flags.filter_map(|(flag, value)| Some((flag, text(&value)?))).collect()
     }
 
+    /// Parses the result of [`RunConfig::flags`].
+    pub(crate) fn from_flags(flags: &BTreeMap<String, String>) -> anyhow::Result<Self> {
+        Self::parse_words(flags.iter().map(|(flag, value)| match is_switch(flag) {
+            true => format!("--{flag}"),
+            false => format!("--{flag}={value}"),
+        }))
+    }
+
     /// Returns the settings of the run in `from`, with another directory for runs. `system` replaces its system.
     ///
     /// # Errors
@@ -89,19 +97,18 @@ impl RunConfig {
             );
         }
         self.replace_recorded(&mut flags);
-        let mut words = Vec::new();
-        for (flag, value) in &flags {
-            ensure!(
-                RECORDED.contains_key(flag),
-                "{path} sets --{flag}, which a run directory cannot set; pass it on the command line instead"
-            );
-            words.push(match is_switch(flag) {
-                true => format!("--{flag}"),
-                false => format!("--{flag}={value}"),
-            });
+        if let Some(flag) = flags.keys().find(|flag| !RECORDED.contains_key(*flag)) {
+            bail!("{path} sets --{flag}, which a run directory cannot set; pass it on the command line instead");
         }
-        let restored = Self::parse_words(words);
-        Ok(Self {
+        let restored = Self::from_flags(&flags);
+        Ok(self
+            .with_recorded(restored.with_context(|| format!("{path} has settings that this version does not know"))?))
+    }
+
+    /// Returns `recorded`, with the settings of `self` that no record may choose.
+    pub(crate) fn with_recorded(&self, recorded: Self) -> Self {
+        Self {
+            skips_shutdown: self.skips_shutdown,
             url: self.url.clone(),
             etcd_flag: self.etcd_flag.clone(),
             crash_state: self.crash_state.clone(),
@@ -113,8 +120,8 @@ impl RunConfig {
             fail_fast: self.fail_fast,
             runs_dir: self.runs_dir.clone(),
             name: self.name.clone(),
-            ..restored.with_context(|| format!("{path} has settings that this version does not know"))?
-        })
+            ..recorded
+        }
     }
 
     /// Writes the flags that are set here over those of a run directory.

@@ -6,14 +6,12 @@ use itertools::Itertools as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::sleep;
-use tribunal_history::text::listed;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _, fault_name};
 
-use super::load::Pace;
-use super::{Miss, Tour};
-use crate::commands::crash::execute::{Abort, WATCH_INTERVAL};
-use crate::commands::crash::plan::{KILL, is_listed};
+use super::{Miss, POLL_INTERVAL, Tour, TourHost};
+use crate::config::nemesis::trigger_set::KILL;
+use crate::config::spec::RunSpec;
 
 /// The numbers of writes that a node misses. Stores commonly keep some hundred entries in memory for a late follower.
 const SHORT_LAG: u64 = 20;
@@ -28,7 +26,7 @@ const ISOLATE: Fault = Fault::Isolate {
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::commands::crash) enum TourStep {
+pub(crate) enum TourStep {
     Steady,
     Lag { is_long: bool, is_partition: bool },
     LateQuorum,
@@ -65,7 +63,7 @@ impl TourStep {
 }
 
 /// The parts that the replicas play in a step.
-pub(super) struct Cast {
+pub(crate) struct Cast {
     /// The leader, or any replica if none is known.
     leader: NodeId,
     knows_leader: bool,
@@ -75,8 +73,18 @@ pub(super) struct Cast {
     peers: Vec<NodeId>,
 }
 
+impl Cast {
+    /// Gives the part of the late node to `node`.
+    pub fn with_late(mut self, node: NodeId) -> Self {
+        if let Some(peer) = self.peers.iter_mut().find(|peer| **peer == node) {
+            std::mem::swap(peer, &mut self.late);
+        }
+        self
+    }
+}
+
 /// The result of a step that the store has survived.
-type StepResult = Result<Result<(), Miss>, Abort>;
+type StepResult<H> = Result<Result<(), Miss>, <H as TourHost>::Abort>;
 
 fn require(condition: bool, otherwise: &str) -> Result<(), Miss> {
     condition.then_some(()).ok_or_else(|| Miss(otherwise.to_owned()))
@@ -85,11 +93,19 @@ fn require(condition: bool, otherwise: &str) -> Result<(), Miss> {
 const NO_WRITES: &str = "the store acknowledged no write while a node was away";
 const NO_LEADER: &str = "no leader is known; if the store has one, add `leader` to the system file";
 
-impl Tour<'_> {
+/// Returns true unless the system file lists its faults, and leaves out this kind.
+fn is_listed(spec: &RunSpec, kind: FaultKind) -> bool {
+    let list = spec.checks.extensions.nemesis.faults.as_deref().unwrap_or("all");
+    list.split(',')
+        .map(str::trim)
+        .any(|name| name == "all" || kind.selectors().contains(&name))
+}
+
+impl<H: TourHost> Tour<'_, H> {
     /// Returns the steps for this system, apart from the first.
-    pub(super) fn steps(&self) -> Vec<TourStep> {
+    pub fn steps(&self) -> Vec<TourStep> {
         let mut steps = Vec::new();
-        if self.roles.replicas.len() > 1 {
+        if self.replicas.len() > 1 {
             for (is_long, is_partition) in [false, true].into_iter().cartesian_product([false, true]) {
                 steps.push(TourStep::Lag { is_long, is_partition });
             }
@@ -102,7 +118,7 @@ impl Tour<'_> {
     }
 
     fn maintenance_commands(&self) -> Vec<Fault> {
-        let spec = &self.session.executor.spec;
+        let spec = self.spec;
         let abilities = self.target.abilities();
 
         // Other workloads read old revisions, and send their own compactions.
@@ -126,9 +142,9 @@ impl Tour<'_> {
             .collect()
     }
 
-    pub(super) async fn cast(&mut self) -> Cast {
+    pub async fn cast(&mut self) -> Cast {
         let leader = self.target.leader().await;
-        let mut replicas = self.roles.replicas.clone();
+        let mut replicas = self.replicas.clone();
         replicas.shuffle(&mut self.rng);
         replicas.sort_by_key(|node| Some(*node) == leader);
         Cast {
@@ -140,7 +156,7 @@ impl Tour<'_> {
     }
 
     /// Returns the node that a step is about.
-    pub(super) fn subject(&self, step: &TourStep, cast: &Cast) -> Option<NodeId> {
+    pub fn subject(&self, step: &TourStep, cast: &Cast) -> Option<NodeId> {
         match step {
             TourStep::Steady => None,
             TourStep::DeposedLeader => Some(cast.leader),
@@ -150,16 +166,16 @@ impl Tour<'_> {
     }
 
     fn runs_on_leader(&self, command: &Fault) -> bool {
-        let registered = &self.session.executor.spec.nemesis.registered;
+        let registered = &self.spec.nemesis.registered;
         let definition = registered.get(fault_name(command)).ok();
         definition
             .filter(|_| command.kind() == FaultKind::Recorded)
-            .is_some_and(|fault| matches!(fault.target().select(self.roles.replicas[0]), Select::Leader { .. }))
+            .is_some_and(|fault| matches!(fault.target().select(self.replicas[0]), Select::Leader { .. }))
     }
 
     /// Returns true if the system promises to survive this fault on this node.
     fn allows(&self, fault: &Fault, node: NodeId, cast: &Cast) -> bool {
-        let spec = &self.session.executor.spec;
+        let spec = self.spec;
         let mut exclusions = spec
             .nemesis
             .exclusions
@@ -171,8 +187,8 @@ impl Tour<'_> {
         is_possible && !is_excluded && self.target.may_hit(fault, node)
     }
 
-    pub(super) async fn perform(&mut self, step: &TourStep, cast: &Cast) -> StepResult {
-        let may_kill = self.roles.replicas.iter().all(|node| self.allows(&KILL, *node, cast));
+    pub async fn perform(&mut self, step: &TourStep, cast: &Cast) -> StepResult<H> {
+        let may_kill = self.replicas.iter().all(|node| self.allows(&KILL, *node, cast));
         let is_allowed = match step {
             TourStep::Steady | TourStep::Maintenance { .. } => true,
             TourStep::Lag { is_partition, .. } => may_kill && (!is_partition || self.allows(&ISOLATE, cast.late, cast)),
@@ -184,7 +200,10 @@ impl Tour<'_> {
         }
 
         match step {
-            TourStep::Steady => Ok(require(self.write(2 * SHORT_LAG).await?, "no write was acknowledged")),
+            TourStep::Steady => Ok(require(
+                self.host.write(2 * SHORT_LAG).await?,
+                "no write was acknowledged",
+            )),
             TourStep::Lag { is_long, is_partition } => self.lag(cast, *is_long, *is_partition).await,
             TourStep::LateQuorum => self.depend_on_late_node(cast, false).await,
             TourStep::LateLeader => self.depend_on_late_node(cast, true).await,
@@ -193,23 +212,14 @@ impl Tour<'_> {
         }
     }
 
-    async fn isolate(&mut self, node: NodeId) -> Result<(), Miss> {
-        self.note(format!("the tour isolates {node}"));
-        self.start_fault(&ISOLATE, &[node]).await
-    }
-
-    async fn heal(&mut self, node: NodeId) -> Result<(), Abort> {
-        self.note(format!("the tour reconnects {node}"));
-        self.stop_fault().await
-    }
-
-    async fn lag(&mut self, cast: &Cast, is_long: bool, is_partition: bool) -> StepResult {
-        self.load.avoided.set(Some(cast.late));
+    async fn lag(&mut self, cast: &Cast, is_long: bool, is_partition: bool) -> StepResult<H> {
+        self.host.avoid(cast.late);
         let left = match is_partition {
-            true => self.isolate(cast.late).await,
-            false => Ok(self.kill(&[cast.late]).await?),
+            true => self.host.start_fault(&ISOLATE, &[cast.late]).await,
+            false => Ok(self.host.kill(&[cast.late]).await?),
         };
         let has_written = self
+            .host
             .write_without_some(if is_long { LONG_LAG } else { SHORT_LAG })
             .await?;
 
@@ -221,82 +231,78 @@ impl Tour<'_> {
                 }
             }
             // A restart drops those that are only cached, so that far fewer writes force a snapshot.
-            self.kill(&cast.peers).await?;
-            self.restart(&cast.peers)?;
-            self.write_without_some(SHORT_LAG).await?;
+            self.host.kill(&cast.peers).await?;
+            self.host.restart(&cast.peers).await?;
+            self.host.write_without_some(SHORT_LAG).await?;
         }
 
         match is_partition {
-            true => self.heal(cast.late).await?,
-            false => self.restart(&[cast.late])?,
+            true => self.host.stop_fault(&ISOLATE, &[cast.late]).await?,
+            false => self.host.restart(&[cast.late]).await?,
         }
         Ok(left.and(require(has_written, NO_WRITES)))
     }
 
     /// Lets a node fall behind, and takes away so many others that nothing commits without it. If the rest of that quorum
     /// then leaves, it is the only node with the newest writes, and so has to lead.
-    async fn depend_on_late_node(&mut self, cast: &Cast, makes_it_lead: bool) -> StepResult {
-        let (leaving, staying) = cast.peers.split_at(self.roles.replicas.len() - self.roles.quorum());
-        self.kill(&[cast.late]).await?;
-        let mut effect = require(self.write_without_some(SHORT_LAG).await?, NO_WRITES);
+    async fn depend_on_late_node(&mut self, cast: &Cast, makes_it_lead: bool) -> StepResult<H> {
+        let (leaving, staying) = cast.peers.split_at((self.replicas.len() - 1) / 2);
+        self.host.kill(&[cast.late]).await?;
+        let mut effect = require(self.host.write_without_some(SHORT_LAG).await?, NO_WRITES);
         if effect.is_err() {
-            self.restart(&[cast.late])?;
+            self.host.restart(&[cast.late]).await?;
             return Ok(effect);
         }
 
-        self.kill(leaving).await?;
+        self.host.kill(leaving).await?;
         if makes_it_lead {
             sleep(2 * REACTION_TIME).await;
         } else {
             // The node then catches up in a term that the absent ones have never seen.
-            self.kill(staying).await?;
-            self.restart(staying)?;
+            self.host.kill(staying).await?;
+            self.host.restart(staying).await?;
         }
-        self.restart(&[cast.late])?;
+        self.host.restart(&[cast.late]).await?;
         effect = require(
-            self.write_without_some(SHORT_LAG).await?,
+            self.host.write_without_some(SHORT_LAG).await?,
             "the quorum with the late node did not serve",
         );
         if !makes_it_lead || effect.is_err() {
-            self.restart(leaving)?;
+            self.host.restart(leaving).await?;
             return Ok(effect);
         }
 
         let replaced = &staying[staying.len() - leaving.len()..];
-        self.kill(replaced).await?;
-        self.restart(leaving)?;
-        let leads = self.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(cast.late);
-        self.restart(replaced)?;
+        self.host.kill(replaced).await?;
+        self.host.restart(leaving).await?;
+        let leads = self.host.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(cast.late);
+        self.host.restart(replaced).await?;
         Ok(require(cast.knows_leader, NO_LEADER).and(require(leads, "the late node did not become the leader")))
     }
 
     /// Isolates the leader while its clients write, which leaves it with entries that its successor overwrites.
-    async fn depose_leader(&mut self, cast: &Cast) -> StepResult {
-        self.load
-            .pace
-            .set(Pace::FastUntil(self.load.acknowledged_writes.get() + 5 * SHORT_LAG));
-        sleep(2 * WATCH_INTERVAL).await;
-        let isolated = self.isolate(cast.leader).await;
+    async fn depose_leader(&mut self, cast: &Cast) -> StepResult<H> {
+        self.host.start_writing(5 * SHORT_LAG);
+        sleep(2 * POLL_INTERVAL).await;
+        let isolated = self.host.start_fault(&ISOLATE, &[cast.leader]).await;
         sleep(REACTION_TIME).await;
 
-        self.load.avoided.set(Some(cast.leader));
-        let has_written = self.write_without_some(SHORT_LAG).await?;
+        self.host.avoid(cast.leader);
+        let has_written = self.host.write_without_some(SHORT_LAG).await?;
         let is_deposed = has_written && self.target.leader().await != Some(cast.leader);
-        self.heal(cast.leader).await?;
+        self.host.stop_fault(&ISOLATE, &[cast.leader]).await?;
         Ok(isolated
             .and(require(cast.knows_leader, NO_LEADER))
             .and(require(is_deposed, "no other node took over")))
     }
 
-    async fn maintain(&mut self, cast: &Cast, command: &Fault, is_under_load: bool) -> StepResult {
-        self.write(SHORT_LAG).await?;
+    async fn maintain(&mut self, cast: &Cast, command: &Fault, is_under_load: bool) -> StepResult<H> {
+        self.host.write(SHORT_LAG).await?;
         if is_under_load {
-            self.load
-                .pace
-                .set(Pace::FastUntil(self.load.acknowledged_writes.get() + 10 * SHORT_LAG));
-            sleep(3 * WATCH_INTERVAL).await;
+            self.host.start_writing(10 * SHORT_LAG);
+            sleep(3 * POLL_INTERVAL).await;
         } else {
-            self.rest().await;
+            self.host.rest().await;
             sleep(REACTION_TIME / 2).await;
         }
 
@@ -306,8 +312,7 @@ impl Tour<'_> {
     }
 
     /// Runs a maintenance command on the leader if it asks for that, and otherwise on `nodes`.
-    async fn run_command(&mut self, cast: &Cast, command: &Fault, nodes: &[NodeId]) -> StepResult {
-        let name = fault_name(command);
+    async fn run_command(&mut self, cast: &Cast, command: &Fault, nodes: &[NodeId]) -> StepResult<H> {
         let mut nodes = match self.runs_on_leader(command) {
             true => vec![cast.leader],
             false => nodes.to_vec(),
@@ -320,16 +325,15 @@ impl Tour<'_> {
             ));
         }
 
-        self.note(format!("the tour runs {name} on {}", listed(&nodes)));
-        let mut effect = self.start_fault(command, &nodes).await;
+        let mut effect = self.host.start_fault(command, &nodes).await;
         let began = Instant::now();
         while effect.is_ok()
-            && let Effect::NotYet(reason) = self.target.effect(command, &nodes).await
+            && let Effect::NotYet(reason) = self.host.effect(command, &nodes).await
         {
-            effect = require(began.elapsed() < self.session.patience / 3, &reason);
-            sleep((began.elapsed() / 10).max(WATCH_INTERVAL)).await;
+            effect = require(began.elapsed() < self.spec.checks.liveness_bound / 3, &reason);
+            sleep((began.elapsed() / 10).max(POLL_INTERVAL)).await;
         }
-        self.stop_fault().await?;
+        self.host.stop_fault(command, &nodes).await?;
         Ok(effect)
     }
 }

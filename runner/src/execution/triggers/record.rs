@@ -8,6 +8,7 @@ use tribunal_history::{NodeId, Property, Record, Report};
 use tribunal_reports::plural;
 
 use super::points::{CrashPointCounts, is_log};
+use crate::config::nemesis::trigger::TOUR;
 use crate::verdict::{Assessment, BuiltIn};
 
 /// The name of the file in the run directory.
@@ -34,6 +35,16 @@ pub(crate) struct TriggerCount {
     pub fired: u64,
     /// Number of events that started no fault, because another fault was in the way.
     pub skipped: u64,
+}
+
+impl TriggerCount {
+    pub(super) fn of(trigger: impl ToString) -> Self {
+        Self {
+            trigger: trigger.to_string(),
+            fired: 0,
+            skipped: 0,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,7 +96,13 @@ impl TriggerRecord {
         let earlier = earlier.collect_vec();
         let last_scenario = earlier.iter().rposition(|firing| !firing.in_recovery).unwrap_or(0);
         let texts = |first: usize| earlier[first..].iter().filter_map(|firing| firing.trigger.as_deref());
-        [texts(last_scenario).collect(), texts(0).unique().collect()]
+
+        // The tour leaves no firings, since it follows from the seed.
+        let tour = self.triggers.iter().any(|count| count.trigger == TOUR).then_some(TOUR);
+        [
+            texts(last_scenario).chain(tour).collect(),
+            texts(0).unique().chain(tour).collect(),
+        ]
     }
 
     /// Every trigger was requested, so each must fire.
@@ -93,6 +110,9 @@ impl TriggerRecord {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
         let fewest = self.triggers.iter().map(|count| count.fired).min().unwrap_or(0);
         let idle = idle.iter().map(|count| match count.skipped {
+            _ if count.trigger == TOUR => {
+                "no step of the tour had an effect; raise --time-limit, or see the reasons in tribunal.log".to_owned()
+            }
             0 => format!("not tried: `{}` never fired", count.trigger),
             _ => format!(
                 "not tried: `{}` was skipped, because another fault was in the way each time",

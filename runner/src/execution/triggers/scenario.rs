@@ -7,7 +7,6 @@
 
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
-use tribunal_history::FaultKind;
 
 use crate::config::nemesis::trigger::Target;
 
@@ -34,15 +33,11 @@ pub(super) enum Cue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScenarioStep {
     pub cue: Cue,
-    /// `None` for the fault that the trigger names.
-    pub fault: Option<FaultKind>,
     pub target: Target,
     /// True if the fault lasts until the other nodes have moved on without its targets.
     pub is_long: bool,
     /// The duration of a long fault, in multiples of the time that a failover takes.
     pub failovers: u32,
-    /// True if the clients pause while the step waits for its cue, so that no new write repairs the recovering nodes.
-    pub pauses_load: bool,
 }
 
 /// The way in which a scenario weakens the cluster first.
@@ -70,8 +65,6 @@ pub(super) struct Scenario {
 /// What generated scenarios may do to a cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScenarioLimits {
-    /// The usable ones of [`SCENARIO_FAULTS`]. If it is empty, every step has the trigger's fault, under a steady load.
-    pub faults: Vec<(FaultKind, u32)>,
     pub is_replicated: bool,
     /// True if more than one node may be down or recovering at a time.
     pub may_kill_all: bool,
@@ -79,12 +72,6 @@ pub(super) struct ScenarioLimits {
     pub may_hit_leader: bool,
     /// True if a node that falls behind gets a large backlog, which makes its catch-up worth interrupting.
     pub has_heavy_load: bool,
-}
-
-impl ScenarioStep {
-    fn is_kill(&self) -> bool {
-        self.fault.is_none_or(|fault| fault == FaultKind::Kill)
-    }
 }
 
 impl ScenarioLimits {
@@ -104,8 +91,8 @@ impl ScenarioLimits {
         let mut steps = match setup {
             Setup::Crash => vec![kill(Target::Node, false)],
             Setup::Outage => vec![kill(many(rng), false)],
-            Setup::Lag => vec![self.step(Cue::Point, Target::Node, true, rng)],
-            Setup::NeededLag => vec![kill(Target::Node, true), self.handover(rng)],
+            Setup::Lag => vec![kill(Target::Node, true)],
+            Setup::NeededLag => vec![kill(Target::Node, true), on_restart(Target::Other)],
             Setup::Election => vec![kill(Target::Leader, false)],
         };
         if setup == Setup::Lag && self.has_heavy_load && rng.random_bool(0.3) {
@@ -120,20 +107,19 @@ impl ScenarioLimits {
                 Target::Other
             };
             steps.push(on_restart(first));
-            self.hand_over(&mut steps, 1.0, rng);
+            hand_over(&mut steps, 1.0, rng);
             return Scenario { setup, steps };
         }
-        let mut interruption = self.interruption(setup, rng);
-        interruption.pauses_load = !self.faults.is_empty() && rng.random_bool(0.3);
+        let interruption = self.interruption(setup, rng);
         steps.push(interruption);
         // Only a node that has lagged catches up, and only the loss of a leader is followed by an election.
         let can_repeat = match interruption.cue {
             Cue::CatchUp => interruption.is_long,
-            Cue::LeaderChange => interruption.is_kill() && !interruption.is_long,
+            Cue::LeaderChange => !interruption.is_long,
             Cue::Point | Cue::Restart => !self.is_replicated || !interruption.is_long,
         };
-        if interruption.is_kill() && interruption.cue == Cue::Point && self.may_spread() && rng.random_bool(0.85) {
-            self.hand_over(&mut steps, 0.5, rng);
+        if interruption.cue == Cue::Point && self.may_spread() && rng.random_bool(0.85) {
+            hand_over(&mut steps, 0.5, rng);
         } else if can_repeat && rng.random_bool(if self.is_replicated { 0.85 } else { 0.2 }) {
             steps.resize(FAULTS_IN_A_ROW, interruption);
         }
@@ -178,42 +164,21 @@ impl ScenarioLimits {
             },
             target => {
                 let is_long = setup == Setup::Lag && rng.random_bool(0.8);
-                self.step(cue, target, is_long, rng)
+                ScenarioStep {
+                    cue,
+                    ..kill(target, is_long)
+                }
             }
         }
     }
+}
 
-    /// Appends a handover. While the scenario has room, each one is followed by another with the given chance.
-    fn hand_over(&self, steps: &mut Vec<ScenarioStep>, chance: f64, rng: &mut impl Rng) {
-        while steps.len() + 1 < FAULTS_IN_A_ROW && rng.random_bool(chance) {
-            steps.push(on_restart(Target::Other));
-        }
-        steps.push(self.handover(rng));
-    }
-
-    /// Takes another node away as soon as the last victim restarts, so that the quorum needs the victim.
-    fn handover(&self, rng: &mut impl Rng) -> ScenarioStep {
-        let step = self.step(Cue::Restart, Target::Other, true, rng);
-        ScenarioStep {
-            // A graceful restart would not keep the node away.
-            fault: step.fault.filter(|_| step.is_long),
-            is_long: true,
-            ..step
-        }
-    }
-
-    fn step(&self, cue: Cue, target: Target, is_long: bool, rng: &mut impl Rng) -> ScenarioStep {
-        let fault = weighted(rng, &self.faults);
-        let is_long = match fault {
-            None | Some(FaultKind::Kill) => is_long,
-            // A graceful restart has no duration, and a short pause or isolation changes nothing.
-            Some(fault) => fault != FaultKind::Restart,
-        };
-        ScenarioStep {
-            cue,
-            fault,
-            ..kill(target, is_long)
-        }
+/// Takes another node away as soon as the last victim restarts, so that the quorum needs the victim. While the scenario
+/// has room, that repeats with the given chance.
+fn hand_over(steps: &mut Vec<ScenarioStep>, chance: f64, rng: &mut impl Rng) {
+    steps.push(on_restart(Target::Other));
+    while steps.len() < FAULTS_IN_A_ROW && rng.random_bool(chance) {
+        steps.push(on_restart(Target::Other));
     }
 }
 
@@ -221,11 +186,9 @@ impl ScenarioLimits {
 const fn kill(target: Target, is_long: bool) -> ScenarioStep {
     ScenarioStep {
         cue: Cue::Point,
-        fault: None,
         target,
         is_long,
         failovers: 1,
-        pauses_load: false,
     }
 }
 
@@ -255,11 +218,9 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::config::nemesis::trigger_set::SCENARIO_FAULTS;
 
     fn scenarios(may_kill_all: bool, may_hit_leader: bool) -> Vec<Vec<ScenarioStep>> {
         let limits = ScenarioLimits {
-            faults: SCENARIO_FAULTS.to_vec(),
             is_replicated: true,
             may_kill_all,
             may_hit_leader,
@@ -284,24 +245,22 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_a_catch_up_are_hit_by_every_fault() {
+    fn both_ends_of_a_catch_up_are_hit() {
         let steps = scenarios(true, true).concat();
-        for (fault, _) in SCENARIO_FAULTS {
-            for target in [Target::Node, Target::Leader] {
-                let wanted = (Cue::CatchUp, Some(fault), target);
-                assert!(steps.iter().any(|step| (step.cue, step.fault, step.target) == wanted));
-            }
+        for target in [Target::Node, Target::Leader] {
+            assert!(
+                steps
+                    .iter()
+                    .any(|step| step.cue == Cue::CatchUp && step.target == target)
+            );
         }
     }
 
     #[test]
-    fn a_step_waits_for_a_restart_only_after_a_kill() {
+    fn scenario_starts_at_a_crash_point_and_has_two_to_four_steps() {
         for scenario in scenarios(true, true) {
             assert_eq!(scenario[0].cue, Cue::Point);
             assert!((2..=FAULTS_IN_A_ROW).contains(&scenario.len()), "{scenario:?}");
-            for pair in scenario.windows(2).filter(|pair| pair[1].cue == Cue::Restart) {
-                assert!(pair[0].is_kill(), "{scenario:?}");
-            }
         }
     }
 }

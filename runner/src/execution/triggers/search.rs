@@ -57,6 +57,8 @@ struct Tries {
     recoveries: BTreeMap<Setup, usize>,
     /// How much each point has been used in the recoveries from each setup. The least used ones are armed.
     turns: BTreeMap<(Setup, RecoveryPoint), u64>,
+    /// The number of stalls at each point.
+    stalls: BTreeMap<String, u64>,
 }
 
 impl PointHistory {
@@ -67,6 +69,14 @@ impl PointHistory {
     /// Returns the known points, with the number of times that each was tried on a healthy cluster.
     pub(super) fn when_healthy(&self) -> BTreeMap<String, u64> {
         self.lock().when_healthy.clone()
+    }
+
+    pub(super) fn stalls(&self) -> BTreeMap<String, u64> {
+        self.lock().stalls.clone()
+    }
+
+    pub(super) fn add_stall(&self, point: &str) {
+        *self.lock().stalls.entry(point.to_owned()).or_default() += 1;
     }
 
     /// Adds the points of a run that has ended.

@@ -17,8 +17,8 @@ use crate::commands::crash::history::{ClientStep, history};
 use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
 use crate::commands::crash::recover::Checked;
 use crate::commands::crash::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
-use crate::commands::crash::tour::Miss;
 use crate::commands::crash::workload::{WorkloadScript, WorkloadShape};
+use crate::execution::tour::Miss;
 use crate::support::threads::lock;
 
 /// Number of client operations after the one whose sync fails, to give the program time to build on the lost pages.

@@ -99,7 +99,10 @@ impl SearchWorker<'_> {
 
         // Once the time is over, only the first finding is worth the wait.
         let is_late = self.shared.is_over() && !lock(&self.shared.results).findings.is_empty();
-        let time = if is_late {
+        let is_reduced = lock(&self.shared.series.symptoms)
+            .iter()
+            .any(|known| known.is_like(&failed.symptom));
+        let time = if is_late || is_reduced {
             Duration::ZERO
         } else {
             REDUCTION_TIME.max(self.slowest * 2)

@@ -1,12 +1,8 @@
-//! The tour: a recorded run that takes a store through its recovery paths while clients write.
-//!
-//! Most bugs in the recovery of replicated stores need a node that is catching up, installing a snapshot or compacting.
-//! Random faults seldom get there, so the tour does it on purpose. It is the same for every store: it only kills, isolates,
-//! counts acknowledged writes, and runs the system's maintenance commands. Each step begins and ends with all nodes up.
+//! Records a [tour](crate::execution::tour), and compares the replicas after each of its steps.
 
 mod load;
-mod steps;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -17,24 +13,20 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, NodeId};
-use tribunal_nemesis::Target as _;
+use tribunal_history::{Fault, FaultKind, NodeId};
+use tribunal_nemesis::{Effect, Target as _, fault_name};
 use tribunal_world_process::ClusterTarget;
 use tribunal_world_process::disk::monotonic_ns;
 
 use self::load::{Load, Pace};
-pub(super) use self::steps::TourStep;
 use super::client::CrashClient;
 use super::execute::{Abort, Session, WATCH_INTERVAL};
-use super::plan::Roles;
 use super::recover::compare_replicas;
 use crate::checks::coverage::may_be_a_log;
+use crate::execution::tour::{FAILOVER_MAX, Miss, Tour, TourHost, TourStep};
 use crate::support::threads::lock;
 
-/// Longest wait for a write while nodes are away. It covers a leader lease of 30 s, as Patroni has.
-const STALL_MAX: Duration = Duration::from_secs(35);
-
-/// The same wait once the store has turned out to need all of its nodes.
+/// The wait for a write while nodes are away, once the store has turned out to need all of them.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// Most steps restart nodes, so a tour may take this multiple of the time that the store needed to serve.
@@ -60,10 +52,6 @@ pub(super) struct Visit {
     pub effect: Option<Result<(), Miss>>,
 }
 
-/// The reason why a step had no visible effect, with the remedy if there is one.
-#[derive(Clone, Debug)]
-pub(super) struct Miss(pub String);
-
 impl TourLog {
     pub fn visit_at(&self, time_ns: u64) -> Option<&Visit> {
         self.visits.iter().rfind(|visit| visit.began_ns <= time_ns)
@@ -73,7 +61,6 @@ impl TourLog {
 /// What all tours of a test have achieved with one step.
 #[derive(Default)]
 pub(super) struct StepCoverage {
-    pub begun: u64,
     pub ended: u64,
     pub effective: u64,
     pub miss: Option<Miss>,
@@ -103,42 +90,48 @@ pub(super) async fn run<'a>(
         load.drive(session, client, node, rng.random())
     }));
 
-    let mut tour = Tour {
+    let host = RecordingHost {
         session,
         load: &load,
-        target: session.nodes.cluster.cluster().target(),
         nodes_with_clients: homes.iter().map(|(_, node)| *node).collect(),
-        roles,
-        time,
+        time: Cell::new(time),
+    };
+    let mut tour = Tour {
+        host: &host,
+        spec: &session.executor.spec,
+        target: host.target(),
+        replicas: roles.replicas,
         rng,
     };
     tokio::select! {
-        ended = tour.visit_steps(started_ns) => ended,
+        ended = host.visit_steps(&mut tour, started_ns) => ended,
         _ = clients => Ok(()),
     }
 }
 
-struct Tour<'a> {
+struct RecordingHost<'a> {
     session: &'a Session<'a>,
     load: &'a Load,
-    target: ClusterTarget,
-    roles: Roles,
     nodes_with_clients: BTreeSet<NodeId>,
-    time: Duration,
-    rng: ChaCha8Rng,
+    /// The time after which no further step begins.
+    time: Cell<Duration>,
 }
 
-impl Tour<'_> {
-    async fn visit_steps(&mut self, started_ns: u64) -> Result<(), Abort> {
+impl RecordingHost<'_> {
+    fn target(&self) -> ClusterTarget {
+        self.session.nodes.cluster.cluster().target()
+    }
+
+    async fn visit_steps(&self, tour: &mut Tour<'_, Self>, started_ns: u64) -> Result<(), Abort> {
         let began = Instant::now();
         let shared = self.session.executor.shared;
-        let mut steps = self.steps();
-        steps.shuffle(&mut self.rng);
+        let mut steps = tour.steps();
+        steps.shuffle(&mut tour.rng);
         for step in &steps {
             lock(&shared.results).tour.entry(step.name()).or_default();
         }
 
-        if !self.visit(TourStep::Steady).await? {
+        if !self.visit(tour, TourStep::Steady).await? {
             return Ok(());
         }
         self.extend_for_slow_start(started_ns);
@@ -148,10 +141,10 @@ impl Tour<'_> {
         }
 
         while let Some(step) = self.take_rarest(&mut steps) {
-            if !self.visit(step).await? {
+            if !self.visit(tour, step).await? {
                 return Ok(());
             }
-            if began.elapsed() > self.time {
+            if began.elapsed() > self.time.get() {
                 break;
             }
         }
@@ -159,41 +152,44 @@ impl Tour<'_> {
     }
 
     /// A node may accept connections long before the cluster has a leader, so only a response shows what a start costs.
-    fn extend_for_slow_start(&mut self, started_ns: u64) {
+    fn extend_for_slow_start(&self, started_ns: u64) {
         let steps = lock(&self.session.steps.0);
         if let Some(first) = steps.iter().find(|step| step.is_ok()) {
             let needed = Duration::from_nanos(first.completed_ns - started_ns) * STARTS_PER_TOUR;
-            self.time = self.time.max(needed.min(self.session.executor.spec.time_limit / 4));
+            self.time
+                .update(|time| time.max(needed.min(self.session.executor.spec.time_limit / 4)));
         }
     }
 
     /// Removes the step that has been begun least often, so that short tours complement each other.
     fn take_rarest(&self, steps: &mut Vec<TourStep>) -> Option<TourStep> {
-        let coverage = &mut lock(&self.session.executor.shared.results).tour;
-        let rarest = steps
-            .iter()
-            .position_min_by_key(|step| coverage.get(&step.name()).map(|one| (one.ended, one.begun)))?;
+        let coverage = &lock(&self.session.executor.shared.results).tour;
+        let mut visits = lock(&self.session.executor.shared.series.visits);
+        let rarest = steps.iter().position_min_by_key(|step| {
+            let ended = coverage.get(&step.name()).map(|one| one.ended);
+            (ended, visits.get(&step.name()).copied())
+        })?;
         let step = steps.remove(rarest);
-        coverage.entry(step.name()).or_default().begun += 1;
+        *visits.entry(step.name()).or_default() += 1;
         Some(step)
     }
 
     /// Performs a step, and returns true if the tour can go on.
-    async fn visit(&mut self, step: TourStep) -> Result<bool, Abort> {
-        let cast = self.cast().await;
+    async fn visit(&self, tour: &mut Tour<'_, Self>, step: TourStep) -> Result<bool, Abort> {
+        let cast = tour.cast().await;
         self.session.execution.borrow_mut().tour.visits.push(Visit {
             step: step.clone(),
-            node: self.subject(&step, &cast),
+            node: tour.subject(&step, &cast),
             began_ns: monotonic_ns(),
             effect: None,
         });
 
-        let effect = self.perform(&step, &cast).await?;
+        let effect = tour.perform(&step, &cast).await?;
         let serves = self.wait_until_all_serve().await?;
         if self.session.executor.shared.is_over() {
             return Ok(false);
         }
-        if serves && self.roles.replicas.len() > 1 && self.rest().await {
+        if serves && tour.replicas.len() > 1 && self.stop_clients().await {
             compare_replicas(self.session).await?;
         }
 
@@ -245,7 +241,7 @@ impl Tour<'_> {
         // Responses that were on their way do not show that the store still works.
         let certain = writes.get() + u64::from(self.load.in_flight.get()) + 1;
         let began = Instant::now();
-        while writes.get() < certain || writes.get() < goal && began.elapsed() < self.time / 2 {
+        while writes.get() < certain || writes.get() < goal && began.elapsed() < self.time.get() / 2 {
             let before = writes.get();
             if self.session.nodes.is_recording_full() || !self.wait(stall, || writes.get() > before).await {
                 return Ok(false);
@@ -259,24 +255,8 @@ impl Tour<'_> {
         Ok(true)
     }
 
-    async fn write(&self, count: u64) -> Result<bool, Abort> {
-        self.write_unless_stalled(count, self.session.patience).await
-    }
-
-    /// Like [`Tour::write`], while some nodes are away.
-    async fn write_without_some(&self, count: u64) -> Result<bool, Abort> {
-        let results = &self.session.executor.shared.results;
-        let stall = match lock(results).writes_without_some.never_succeeds() {
-            true => STALL_MIN,
-            false => self.session.patience.min(STALL_MAX),
-        };
-        let has_written = self.write_unless_stalled(count, stall).await?;
-        lock(results).writes_without_some.add(has_written);
-        Ok(has_written)
-    }
-
     /// Stops the clients, and returns true once they have their responses.
-    async fn rest(&self) -> bool {
+    async fn stop_clients(&self) -> bool {
         self.load.pace.set(Pace::Rest);
         self.wait(self.session.patience, || self.load.in_flight.get() == 0)
             .await
@@ -292,6 +272,10 @@ impl Tour<'_> {
             && nodes.wait_until_ready(&nodes.all(), patience).await.is_ok()
             && self.write(10).await?)
     }
+}
+
+impl TourHost for RecordingHost<'_> {
+    type Abort = Abort;
 
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), Abort> {
         self.session.nodes.kill(nodes).await?;
@@ -301,7 +285,7 @@ impl Tour<'_> {
         Ok(())
     }
 
-    fn restart(&self, nodes: &[NodeId]) -> Result<(), Abort> {
+    async fn restart(&self, nodes: &[NodeId]) -> Result<(), Abort> {
         if !nodes.is_empty() {
             self.note(format!("the tour restarts {}", listed(nodes)));
         }
@@ -310,19 +294,55 @@ impl Tour<'_> {
         Ok(self.session.nodes.start(nodes)?)
     }
 
-    async fn start_fault(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
+    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
+        self.note(match fault.kind() {
+            FaultKind::Isolate => format!("the tour isolates {}", listed(nodes)),
+            _ => format!("the tour runs {} on {}", fault_name(fault), listed(nodes)),
+        });
         self.session.faults.borrow_mut().push((fault.clone(), nodes.to_vec()));
-        let started = self.target.start(fault, nodes).await;
+        let started = self.target().start(fault, nodes).await;
         started.map_err(|error| Miss(error.to_string()))
     }
 
-    /// Undoes the fault that was started last.
-    async fn stop_fault(&mut self) -> Result<(), Abort> {
-        let last = self.session.faults.borrow().last().cloned();
-        if let Some((fault, nodes)) = last {
-            self.target.stop(&fault, &nodes).await.map_err(anyhow::Error::new)?;
-            self.session.faults.borrow_mut().pop();
+    async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        self.target().effect(fault, nodes).await
+    }
+
+    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Abort> {
+        if fault.kind() == FaultKind::Isolate {
+            self.note(format!("the tour reconnects {}", listed(nodes)));
         }
+        self.target().stop(fault, nodes).await.map_err(anyhow::Error::new)?;
+        self.session.faults.borrow_mut().retain(|(active, _)| active != fault);
         Ok(())
+    }
+
+    async fn write(&self, count: u64) -> Result<bool, Abort> {
+        self.write_unless_stalled(count, self.session.patience).await
+    }
+
+    async fn write_without_some(&self, count: u64) -> Result<bool, Abort> {
+        let results = &self.session.executor.shared.results;
+        let stall = match lock(results).writes_without_some.never_succeeds() {
+            true => STALL_MIN,
+            false => self.session.patience.min(FAILOVER_MAX),
+        };
+        let has_written = self.write_unless_stalled(count, stall).await?;
+        lock(results).writes_without_some.add(has_written);
+        Ok(has_written)
+    }
+
+    fn start_writing(&self, count: u64) {
+        self.load
+            .pace
+            .set(Pace::FastUntil(self.load.acknowledged_writes.get() + count));
+    }
+
+    async fn rest(&self) {
+        self.stop_clients().await;
+    }
+
+    fn avoid(&self, node: NodeId) {
+        self.load.avoided.set(Some(node));
     }
 }

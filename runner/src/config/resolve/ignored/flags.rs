@@ -101,6 +101,11 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     // The faults
     IgnoreRule {
+        settings: "max-outage",
+        when: |spec, _| spec.config.bandwidth.is_some(),
+        reason: "with --bandwidth, the limit on outages follows from the bandwidth",
+    },
+    IgnoreRule {
         settings: "nemesis-interval fault-timing overlap exclude",
         when: |spec, _| !(has_faults(spec) || spec.config.crash_test && spec.cluster.nodes > 1),
         reason: "the test injects no faults",

@@ -20,7 +20,8 @@ use crate::config::resolve::{Request, Selection, resolve};
 /// The flags that every run applies or rejects.
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
     trigger seed world defect crash-test crash-state filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
-    liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast";
+    liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast \
+    no-pile-ups final-restart bandwidth";
 
 /// The keys of each table of a system file that some command applies, unless the file is rejected.
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
@@ -77,6 +78,7 @@ const FLAG_CASES: &str = "
     --op-timeout=2s | etcd --crash-test --nodes=1 | etcd --crash-test --nodes=3
     --min-ok=5 | etcd --crash-test | etcd
     --max-outage=5s | etcd --crash-test | etcd
+    --max-outage=5s | etcd --bandwidth=64KiB | etcd
     --overlap=2 | etcd --crash-test | etcd
     --keep-data | etcd --crash-test | etcd
     --write-once-keys | etcd -w lock | etcd

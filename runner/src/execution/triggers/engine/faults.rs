@@ -6,6 +6,7 @@ use itertools::Itertools as _;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use tribunal_history::{Fault, FaultKind, NodeId, Select, Step};
+use tribunal_nemesis::requests::FaultRequests;
 use tribunal_nemesis::triggers::{Firing, Triggers};
 
 use super::{ClusterHealth, EngineState, FaultBurst, MARGIN, PendingFault, RESPONSE_MAX, TriggerEngine, step_name};
@@ -16,19 +17,15 @@ use crate::execution::triggers::scenario::Cue;
 /// Duration of a short crash of the search.
 const SHORT_CRASH: Duration = Duration::from_millis(100);
 
-/// Time for which a step of a scenario pauses the clients: long enough for a node to restart and catch up.
-const LOAD_PAUSE: Duration = Duration::from_millis(1_500);
-
 impl EngineState {
     /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
     fn make_concrete(&mut self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
         let mut concrete = trigger.clone();
         let step = self.search.step(self.episode().0.len()).filter(|_| trigger.is_search());
-        let kind = step.and_then(|step| step.fault).unwrap_or(trigger.fault.kind());
-        if kind != trigger.fault.kind() || crate::config::fault::on_nodes(kind).is_none() {
+        let kind = trigger.fault.kind();
+        if crate::config::fault::on_nodes(kind).is_none() {
             concrete.fault = drawn_fault(kind, self.rng.random()).unwrap_or(concrete.fault);
         }
-        concrete.generates_scenarios = false;
         let is_kill = matches!(kind, FaultKind::Kill | FaultKind::Restart);
         let mut duration = if is_kill { MARGIN } else { self.config.failover };
         if let Some(step) = step {
@@ -229,13 +226,6 @@ impl Triggers for TriggerEngine {
         if let (true, ClusterHealth::Disturbed(episode)) = (is_own, &mut state.phase) {
             episode.active = episode.active.saturating_sub(1);
             episode.recovering.extend(nodes);
-            if state
-                .search
-                .step(episode.fired.len())
-                .is_some_and(|step| step.pauses_load)
-            {
-                state.load.pause_for(LOAD_PAUSE);
-            }
             (episode.since, episode.ok_before) = (since, state.recorder.counts().ok);
         }
         // The traps must be in place before the nodes restart.
@@ -246,5 +236,9 @@ impl Triggers for TriggerEngine {
         let mut state = self.lock();
         (state.span, state.pending, state.awaited) = (None, None, None);
         state.poll();
+    }
+
+    fn requests(&self) -> Option<&FaultRequests> {
+        Some(&self.requests)
     }
 }

@@ -15,6 +15,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::log::{self, LogLine};
 use tribunal_history::{NodeId, Step};
+use tribunal_nemesis::requests::FaultRequests;
 use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
 use super::record::{TriggerCount, TriggerRecord};
@@ -22,7 +23,6 @@ use super::scenario::{Cue, FAULTS_IN_A_ROW, ScenarioLimits};
 use super::search::{CrashPointSearch, PointHistory};
 use super::sensors::{EventDetector, Observation};
 use crate::config::nemesis::trigger::{Event, LOG_PREFIX, Target, Trigger};
-use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
 
 /// Time at the start of a run in which crash points are only learned, and at its end in which nothing fires.
@@ -77,13 +77,17 @@ pub(super) struct TriggerConfig {
 }
 
 /// The triggers of a run.
-pub(super) struct TriggerEngine(Mutex<EngineState>);
+pub(super) struct TriggerEngine {
+    state: Mutex<EngineState>,
+    /// The faults of the tour.
+    pub requests: Arc<FaultRequests>,
+}
 
 struct EngineState {
     config: TriggerConfig,
     observer: Observer,
     recorder: Recorder,
-    load: Arc<LoadControl>,
+    requests: Arc<FaultRequests>,
     sensors: EventDetector,
     rng: ChaCha8Rng,
     /// The first and the last moment at which triggers fire; `None` while they are closed.
@@ -170,24 +174,20 @@ struct PendingFault {
 }
 
 impl TriggerEngine {
-    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder, load: Arc<LoadControl>) -> Self {
+    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder) -> Self {
         let own = config.triggers.iter().map(ToString::to_string);
         let mut names: Vec<String> = own.collect();
         for name in config.steps.iter().map(|(step, event)| step_name(step, event)) {
             names.extend((!names.contains(&name)).then_some(name));
         }
-        let count = |trigger| TriggerCount {
-            trigger,
-            fired: 0,
-            skipped: 0,
-        };
         let record = TriggerRecord {
-            triggers: names.into_iter().map(count).collect(),
+            triggers: names.into_iter().map(TriggerCount::of).collect(),
             sees_files: config.nodes.iter().any(|node| observer.disk(*node).is_some()),
             ..TriggerRecord::default()
         };
         let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
-        Self(Mutex::new(EngineState {
+        let requests = Arc::<FaultRequests>::default();
+        let state = Mutex::new(EngineState {
             search: CrashPointSearch::new(config.scenarios.clone(), config.history.clone(), &mut rng),
             earlier: config.history.when_healthy(),
             favored: config.nodes.choose(&mut rng).copied(),
@@ -195,7 +195,7 @@ impl TriggerEngine {
             config,
             observer,
             recorder,
-            load,
+            requests: Arc::clone(&requests),
             sensors: EventDetector::default(),
             span: None,
             phase: ClusterHealth::Healthy(Duration::ZERO),
@@ -207,11 +207,17 @@ impl TriggerEngine {
             traps: BTreeMap::new(),
             points_read: Duration::ZERO,
             record,
-        }))
+        });
+        Self { state, requests }
+    }
+
+    /// Returns true during the phase under faults.
+    pub fn is_open(&self) -> bool {
+        self.lock().span.is_some()
     }
 
     fn lock(&self) -> MutexGuard<'_, EngineState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Looks for events, and updates the traps.
@@ -380,7 +386,8 @@ impl EngineState {
         }
         self.follow_recovery(now, counts.ok);
         self.set_traps();
-        self.observer.hurry(self.pending.is_some());
+        self.observer
+            .hurry(self.pending.is_some() || self.span.is_some() && self.requests.has_abandoned_start());
     }
 
     fn read_points(&mut self) {

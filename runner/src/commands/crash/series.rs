@@ -1,0 +1,45 @@
+//! Crash tests that continue each other, as those of a search do.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use super::queue::TryCounts;
+use super::symptom::Symptom;
+
+/// What the crash tests of a series have done so far. A test that stands alone has an empty one.
+#[derive(Default)]
+pub(crate) struct CrashSeries {
+    pub(super) tries: TryCounts,
+    /// The number of times that each step of the tour was begun.
+    pub(super) visits: Mutex<BTreeMap<String, u64>>,
+    /// The symptoms that earlier tests have reduced.
+    pub(super) symptoms: Mutex<Vec<Symptom>>,
+}
+
+/// The way in which a finding of a crash test shows, in the terms of a live run where it has them.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "bundled"), expect(dead_code, reason = "only a search reads it"))]
+pub(crate) enum FindingKind {
+    /// The check with this ID has rejected the history.
+    History(String),
+    /// A node has exited, with this status and message.
+    Exit(String),
+    Divergence,
+    /// Anything else, in words that are the same each time.
+    Other(String),
+}
+
+#[cfg(feature = "bundled")]
+impl CrashSeries {
+    /// Returns the number of tries of each class of states that has had one.
+    pub(crate) fn tried(&self) -> BTreeMap<String, u64> {
+        self.tries.nonzero()
+    }
+
+    /// Continues after the tries of an earlier series.
+    pub(crate) fn add_tried(&self, tried: &BTreeMap<String, u64>) {
+        for (class, count) in tried {
+            self.tries.raise(class, *count);
+        }
+    }
+}

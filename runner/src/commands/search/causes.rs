@@ -1,0 +1,236 @@
+//! Tells the failures of a search apart by the faults that they need.
+//!
+//! One symptom can have several causes. If replicas diverge without any fault under one workload, and after kills under
+//! another, there are two bugs. So each occurrence records the classes of fault that came before it, in the last part of
+//! its ID: `members-agree/members-differ/delay-kill.register`. An occurrence with fewer faults explains one with more, and
+//! those that no other explains are the causes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools as _;
+use tribunal_history::campaign::Failure;
+use tribunal_history::{AnomalyClass, FaultKind};
+
+use super::journal::SmallestTest;
+use crate::batch::plan::plain;
+
+/// The last part of the ID of a symptom that has only one cause.
+pub(super) const ANY_FAULTS: &str = "all";
+
+const NO_FAULTS: &str = "none";
+
+/// Returns the class of a fault, or `None` for ordinary work. The classes are coarse, because a pause and a partition expose
+/// the same bugs.
+fn fault_class(kind: FaultKind) -> Option<&'static str> {
+    match kind.group() {
+        "maintenance" => None,
+        "kill" | "restart" => Some("kill"),
+        "disk" | "folder" if kind != FaultKind::SlowSync => Some("disk"),
+        _ => Some("delay"),
+    }
+}
+
+/// Returns the ID of an occurrence of `symptom` after these faults.
+pub(super) fn occurrence_id(symptom: &str, faults: impl Iterator<Item = FaultKind>, workload: &str) -> String {
+    let classes = faults.filter_map(fault_class).sorted().dedup();
+    format!(
+        "{symptom}/{}.{}",
+        classes.pad_using(1, |_| NO_FAULTS).join("-"),
+        plain(workload)
+    )
+}
+
+/// The parts of an ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Occurrence<'a> {
+    pub id: &'a str,
+    pub symptom: &'a str,
+    faults: BTreeSet<&'a str>,
+    /// `None` if the symptom alone names the cause, as the message of a crash does.
+    workload: Option<&'a str>,
+}
+
+impl<'a> Occurrence<'a> {
+    pub fn of(id: &'a str) -> Self {
+        let (symptom, last) = id.rsplit_once('/').unwrap_or((id, ""));
+        let (faults, workload) = last.split_once('.').unzip();
+        let faults = faults.into_iter().flat_map(|list| list.split('-'));
+        Self {
+            id,
+            symptom,
+            faults: faults.filter(|class| *class != NO_FAULTS).collect(),
+            workload,
+        }
+    }
+
+    pub fn needs_no_fault(&self) -> bool {
+        self.workload.is_some() && self.faults.is_empty()
+    }
+
+    pub fn is_stale_read(&self) -> bool {
+        self.anomaly() == AnomalyClass::StaleRead.name()
+    }
+
+    fn anomaly(&self) -> &str {
+        self.symptom.split('/').nth(1).unwrap_or_default()
+    }
+
+    /// Returns true if `other` had everything that this one had. Without faults, the requests are the cause.
+    fn explains(&self, other: &Occurrence<'_>) -> bool {
+        self.symptom == other.symptom
+            && self.faults.is_subset(&other.faults)
+            && (!self.needs_no_fault() || self.workload == other.workload)
+    }
+
+    /// Returns true if both could come from one bug.
+    fn may_share_a_bug(&self, other: &Occurrence<'_>) -> bool {
+        // Each promise of a watch has code of its own, while one lost write shows as several anomalies.
+        let are_watches = [self.anomaly(), other.anomaly()]
+            .iter()
+            .all(|name| name.starts_with("watch-"));
+        let has_faults_in_common = self.faults == other.faults || !self.faults.is_disjoint(&other.faults);
+        self.workload.and(other.workload).is_none()
+            || has_faults_in_common && (!are_watches || self.anomaly() == other.anomaly())
+    }
+}
+
+/// The distinct occurrences so far.
+#[derive(Debug, Default)]
+pub(super) struct Causes {
+    seen: Vec<String>,
+    /// Those that no simpler cause explains, the simplest first.
+    causes: Vec<String>,
+}
+
+impl Causes {
+    /// Returns true if an occurrence would say nothing new.
+    pub fn explains(&self, id: &str) -> bool {
+        self.iter().any(|known| known.explains(&Occurrence::of(id)))
+    }
+
+    pub fn add(&mut self, id: &str) {
+        if self.seen.iter().any(|known| known == id) {
+            return;
+        }
+        self.seen.push(id.to_owned());
+        self.seen.sort_by_key(|id| Occurrence::of(id).faults.len());
+
+        // A new cause can explain an old one without explaining all that the old one did, so this starts over.
+        self.causes.clear();
+        for id in &self.seen {
+            if !self.explains(id) {
+                self.causes.push(id.clone());
+            }
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Occurrence<'_>> {
+        self.causes.iter().map(|id| Occurrence::of(id))
+    }
+
+    pub fn cause_of<'a>(&'a self, id: &'a str) -> Occurrence<'a> {
+        let occurrence = Occurrence::of(id);
+        self.iter()
+            .find(|known| known.explains(&occurrence))
+            .unwrap_or(occurrence)
+    }
+
+    pub fn is_same(&self, one: &str, other: &str) -> bool {
+        self.cause_of(one) == self.cause_of(other)
+    }
+
+    pub fn may_share_a_bug(&self, one: &str, other: &str) -> bool {
+        self.cause_of(one).may_share_a_bug(&self.cause_of(other))
+    }
+
+    /// Returns the ID under which the result lists an occurrence. It names faults only to tell causes apart.
+    pub fn listed_id(&self, id: &str) -> String {
+        let cause = self.cause_of(id);
+        let Some(workload) = cause.workload else {
+            return cause.id.to_owned();
+        };
+        let last = match self.iter().filter(|other| other.symptom == cause.symptom).count() {
+            0 | 1 => ANY_FAULTS.to_owned(),
+            _ if cause.needs_no_fault() => format!("{NO_FAULTS}-{workload}"),
+            _ => cause.faults.iter().join("-"),
+        };
+        format!("{}/{last}", cause.symptom)
+    }
+
+    /// Returns the best of the journal's examples for each cause, by its listed ID.
+    pub fn smallest_tests(&self, examples: Vec<SmallestTest>) -> BTreeMap<String, SmallestTest> {
+        let mut smallest = BTreeMap::new();
+        for test in examples {
+            let id = self.listed_id(&test.failure);
+            if smallest.get(&id).is_none_or(|known| test.replaces(known)) {
+                smallest.insert(id, test);
+            }
+        }
+        smallest
+    }
+
+    /// A run takes all its findings for symptoms of the first. This separates those that need different faults.
+    pub fn separate(&self, failures: &mut [Failure]) {
+        let mut separated: Vec<String> = Vec::new();
+        for failure in failures {
+            let Some(first) = failure.after.take() else { continue };
+            let mut clearer = std::iter::once(&first).chain(&separated);
+            failure.after = clearer.find(|id| self.may_share_a_bug(id, &failure.id)).cloned();
+            if failure.after.is_none() {
+                separated.push(failure.id.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::PropertyClass;
+
+    use super::*;
+
+    fn causes(ids: &[&str]) -> Causes {
+        let mut causes = Causes::default();
+        ids.iter().for_each(|id| causes.add(id));
+        causes
+    }
+
+    #[test]
+    fn symptom_has_a_cause_for_each_set_of_faults_that_it_needs() {
+        for (seen, expected) in [
+            (["a/delay-kill.set", "a/kill.list", "a/kill.set"], "a/all"),
+            (["a/delay.set", "a/kill.set", "a/none.set"], "a/all"),
+            (["a/delay-kill.set", "a/delay.set", "a/kill.set"], "a/delay a/kill"),
+            (["a/kill.list", "a/none.list", "a/kill.set"], "a/kill a/none-list"),
+            (["a/all", "a/kill.set", "harness"], "a/all harness"),
+        ] {
+            for order in seen.into_iter().permutations(3) {
+                let causes = causes(&order);
+                let listed = seen.iter().map(|id| causes.listed_id(id)).sorted().dedup().join(" ");
+                assert_eq!(listed, expected, "{order:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn anomaly_that_needs_no_fault_does_not_absorb_others() {
+        let ids = [
+            "x/stale-read/kill.set",
+            "x/lost-write/kill.set",
+            "x/lost-update/kill.set",
+        ];
+        let clearer = |earlier: &str| {
+            let mut failures = ids.map(|id| Failure {
+                id: id.to_owned(),
+                property: "x".to_owned(),
+                class: PropertyClass::Safety,
+                sentence: String::new(),
+                after: (id != ids[0]).then(|| ids[0].to_owned()),
+            });
+            causes(&[earlier]).separate(&mut failures);
+            failures.map(|failure| ids.iter().position(|id| Some(*id) == failure.after.as_deref()))
+        };
+        assert_eq!(clearer("x/stale-read/kill.set"), [None, Some(0), Some(0)]);
+        assert_eq!(clearer("x/stale-read/none.set"), [None, None, Some(1)]);
+    }
+}

@@ -1,0 +1,131 @@
+//! Interrupts the tests that would waste the budget of a search, or overrun it.
+#![expect(clippy::disallowed_methods, reason = "the budget of a search is real time")]
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+
+use crate::execution::{Progress, Stage};
+use crate::support::threads::lock;
+
+/// Time after the end of the budget at which a test is interrupted.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// A start counts as stuck after this multiple of the slowest one so far, and the margin.
+const START_FACTOR: u32 = 3;
+const START_MARGIN: Duration = Duration::from_secs(20);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The limits that all tests of a search share.
+pub(super) struct TimeLimits {
+    deadline: Option<Instant>,
+    /// False if a start may include a build, which takes any time.
+    limits_starts: bool,
+    slowest_start: Mutex<Option<Duration>>,
+    has_begun: AtomicBool,
+}
+
+impl TimeLimits {
+    pub fn new(time_left: Duration, limits_starts: bool) -> Self {
+        Self {
+            deadline: Instant::now().checked_add(time_left.saturating_add(GRACE)),
+            limits_starts,
+            slowest_start: Mutex::default(),
+            has_begun: AtomicBool::new(false),
+        }
+    }
+}
+
+/// Watches one test.
+pub(super) struct Cutoff {
+    limits: Arc<TimeLimits>,
+    abort: Arc<AtomicBool>,
+    /// The first test always runs to its end, so that even a tiny budget gives a result.
+    is_first: bool,
+    began: Instant,
+    /// `None` in a crash test.
+    stage: Mutex<Option<Stage>>,
+    reason: OnceLock<&'static str>,
+}
+
+impl Cutoff {
+    pub fn new(limits: &Arc<TimeLimits>, abort: &Arc<AtomicBool>) -> Arc<Self> {
+        Arc::new(Self {
+            limits: Arc::clone(limits),
+            abort: Arc::clone(abort),
+            is_first: !limits.has_begun.swap(true, Ordering::SeqCst),
+            began: Instant::now(),
+            stage: Mutex::default(),
+            reason: OnceLock::new(),
+        })
+    }
+
+    /// Returns a future that completes when the test must end.
+    pub fn interruption(self: &Arc<Self>) -> BoxFuture<'static, ()> {
+        let cutoff = Arc::clone(self);
+        Box::pin(async move {
+            while !cutoff.abort.load(Ordering::SeqCst) {
+                if let Some(reason) = cutoff.reason_at(Instant::now()) {
+                    cutoff.reason.get_or_init(|| reason);
+                    break;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Returns the reason if it has interrupted the test. That excludes the end of the whole search.
+    pub fn reason(&self) -> Option<&'static str> {
+        self.reason.get().copied()
+    }
+
+    fn reason_at(&self, now: Instant) -> Option<&'static str> {
+        let slowest = lock(&self.limits.slowest_start).filter(|_| self.limits.limits_starts);
+        let is_stuck = slowest.is_some_and(|slowest| now > self.began + slowest * START_FACTOR + START_MARGIN);
+        let is_late = !self.is_first && self.limits.deadline.is_some_and(|deadline| now > deadline);
+        match *lock(&self.stage) {
+            Some(Stage::Start) if is_stuck => Some("its cluster needed far longer to start than the others"),
+            None | Some(Stage::Start | Stage::Safety | Stage::Narrow) if is_late => {
+                Some("it was still running at the end of the budget")
+            }
+            // The liveness bound limits the later stages, and a store that hangs needs all of it to fail.
+            _ => None,
+        }
+    }
+}
+
+impl Progress for Cutoff {
+    fn stage(&self, stage: Stage) {
+        *lock(&self.stage) = Some(stage);
+        if stage == Stage::Safety {
+            let mut slowest = lock(&self.limits.slowest_start);
+            *slowest = (*slowest).max(Some(self.began.elapsed()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupts_stuck_starts_and_late_faults_but_no_recovery() {
+        const HOUR: Duration = Duration::from_secs(3600);
+        let limits = Arc::new(TimeLimits::new(2 * HOUR, true));
+        let [first, second] = [(); 2].map(|()| Cutoff::new(&limits, &Arc::default()));
+        let is_cut = |test: &Cutoff, stage, hours: u32| {
+            test.stage(stage);
+            test.reason_at(test.began + hours * HOUR).is_some()
+        };
+
+        assert!(!is_cut(&second, Stage::Start, 1), "no start is known yet");
+        assert!(!is_cut(&first, Stage::Safety, 3));
+        assert!(is_cut(&second, Stage::Start, 1));
+        assert!(!is_cut(&second, Stage::Safety, 1));
+        assert!(is_cut(&second, Stage::Safety, 3));
+        assert!(!is_cut(&second, Stage::Liveness, 3));
+    }
+}

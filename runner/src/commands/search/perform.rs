@@ -1,0 +1,110 @@
+//! Runs one test of a search, live or as a crash test, and describes its result.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use itertools::Itertools as _;
+use tribunal_history::campaign::CampaignRun;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Outcome, PropertyClass};
+
+use super::cutoff::Cutoff;
+use super::draw::DrawnTest;
+use super::fingerprint;
+use super::observed::Observed;
+use crate::backend::Test;
+use crate::batch::record::run_record;
+use crate::commands::crash::{self, CrashSeries};
+use crate::execution::Quiet;
+use crate::execution::triggers::PointHistory;
+use crate::support::threads::block_on;
+use crate::verdict::BuiltIn;
+use crate::verdict::outcome::ExitPolicy;
+
+/// A test that has ended.
+pub(super) struct Performed {
+    pub run: CampaignRun,
+    pub observed: Observed,
+    pub dir: Option<PathBuf>,
+    /// The reason why the search has interrupted it, if it has.
+    pub cut_off: Option<&'static str>,
+}
+
+/// Runs a live test, which continues with the crash points that `points` has not tried.
+pub(super) fn live_test(
+    drawn: &DrawnTest,
+    points: Option<&PointHistory>,
+    cutoff: &Arc<Cutoff>,
+) -> anyhow::Result<Performed> {
+    let test = Test {
+        crash_points: points.cloned(),
+        ..drawn.test.clone()
+    };
+    let (report, dir) = block_on(test.run_processes(&ExitPolicy::default(), &**cutoff, cutoff.interruption()))?;
+    Ok(Performed {
+        observed: Observed::read(drawn, &report, &dir),
+        run: CampaignRun {
+            failures: fingerprint::failures(&report),
+            ..run_record(&test, report, None)
+        },
+        dir: Some(dir),
+        cut_off: cutoff.reason(),
+    })
+}
+
+pub(super) fn crash_test(
+    drawn: &DrawnTest,
+    series: &Arc<CrashSeries>,
+    cutoff: &Arc<Cutoff>,
+) -> anyhow::Result<Performed> {
+    let policy = ExitPolicy::default();
+    let (report, dir, kinds) = block_on(crash::run(
+        &drawn.test,
+        Some(Arc::clone(series)),
+        &policy,
+        &Quiet,
+        cutoff.interruption(),
+    ))?;
+
+    let mut observed = Observed::read(drawn, &report, &dir);
+    let failures = fingerprint::crash_test_failures(&report, &kinds);
+    for (number, failure) in (1..)
+        .zip(&failures)
+        .filter(|(number, _)| has_saved_state(&dir, *number))
+    {
+        observed.crash_states.entry(failure.id.clone()).or_insert(number);
+    }
+
+    let mut run = run_record(&drawn.test, report, None);
+    run.failures
+        .retain(|failure| failure.property != BuiltIn::CrashRecovery.id());
+    run.failures
+        .extend(failures.into_iter().unique_by(|failure| failure.id.clone()));
+
+    // The user has not asked for this test, so a system that does not suit it must not fail the search.
+    let is_unsuited = run
+        .properties
+        .iter()
+        .any(|one| BuiltIn::PowerFailure.is(one) && one.verdict == Outcome::Fail);
+    let has_not_started = run.outcome == RunOutcome::HarnessError && run.ok == 0;
+    if is_unsuited && run.failures.is_empty() || has_not_started {
+        run.failures.clear();
+        observed.obstacle = run.headline.lines().next().map(str::to_owned);
+        run.outcome = RunOutcome::Inconclusive;
+    }
+
+    // Its coverage is only a part of that of the series.
+    run.properties
+        .retain(|property| property.class == PropertyClass::Safety);
+    Ok(Performed {
+        run,
+        observed,
+        dir: Some(dir),
+        cut_off: cutoff.reason(),
+    })
+}
+
+fn has_saved_state(dir: &Path, finding: usize) -> bool {
+    let finding = dir.join(format!("findings/{finding}"));
+    finding.join("data").exists() || finding.join("n1/data").exists()
+}

@@ -1,0 +1,161 @@
+//! Extra clients that pile requests up at a node, because races need requests that are already waiting.
+//!
+//! The ordinary clients hardly ever do that. They arrive at random times, and they leave a paused node when their
+//! requests time out. These clients are idle during most faults, so they keep their connections, and do two things:
+//!
+//! - **Read from a paused node just before it continues.** A deposed leader may answer before it hears of its successor.
+//! - **Race.** All read a key. One then writes to another key, and the rest send their compare-and-sets directly behind
+//!   that write. A store that releases its lock between the compare and the write lets two of them win.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::{FaultKind, NodeId};
+use tribunal_workload::drive::perform_once;
+use tribunal_workload::{Client, Op, Recorder as _, Settings};
+use tribunal_world::World;
+
+use super::{ClientState, POLL_INTERVAL, Phases};
+
+/// The operations of the races, as a share of the run's rate.
+const RACE_SHARE: f64 = 0.15;
+
+/// Time for the first write of a race to reach its sync.
+const HEAD_START: Duration = Duration::from_millis(1);
+
+/// Interval between checks for the end of a pause.
+const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Interval at which readers confirm their connections, which a restart breaks and a failover makes useless.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The faults that make writes slow without making them fail.
+const SLOWDOWNS: [FaultKind; 3] = [FaultKind::SlowSync, FaultKind::SlowProcess, FaultKind::LinkDelay];
+
+/// A client that waits for its cue.
+struct WaitingClient<E, C> {
+    state: ClientState<E, C>,
+    /// True if its last operation succeeded.
+    is_connected: bool,
+}
+
+impl<E: Env, C: Client> WaitingClient<E, C> {
+    /// Sends a request on the existing connection. Connecting would move a routed client to the new leader.
+    async fn perform(&mut self, op: Op) {
+        let (worker, generator) = self.state.work();
+        self.is_connected = perform_once(worker, generator, &op).await;
+        if !self.is_connected {
+            // The operation may still be open.
+            self.state.process = self.state.recorder.new_process();
+        }
+    }
+
+    async fn read(&mut self, key: &str) {
+        self.perform(self.state.generator.read(key)).await;
+    }
+
+    async fn connect_and_read(&mut self, key: &str) {
+        self.is_connected = self.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+        if self.is_connected {
+            self.read(key).await;
+        }
+    }
+
+    async fn swap(&mut self, key: &str) {
+        let op = self.state.generator.conditional_write(key);
+        self.perform(op).await;
+    }
+}
+
+impl<W: World> Phases<'_, W> {
+    /// Runs the extra clients until `is_over` is set, and returns the keys that they may have written.
+    pub(super) async fn pile_up(&self, is_over: &AtomicBool) -> BTreeSet<String> {
+        let Some(load) = self.load.as_ref().filter(|_| self.spec.clients.pile_ups.clients() > 0) else {
+            return BTreeSet::new();
+        };
+        let mut clients = self.waiting_clients();
+        let racer_count = self.spec.clients.pile_ups.racers;
+
+        // The workload writes its first keys most often, so a new leader soon overwrites them.
+        let mut keys = clients[0].state.generator.keys();
+        keys.truncate(2);
+
+        let operations_per_race = f64::from(2 * racer_count);
+        let race_interval = Duration::try_from_secs_f64(operations_per_race / (self.spec.clients.rate * RACE_SHARE));
+        let race_interval = race_interval.unwrap_or(Duration::MAX);
+        let mut next_race = self.recorder.elapsed().saturating_add(race_interval);
+        let mut next_refresh = Duration::ZERO;
+        let mut races = 0;
+
+        while !is_over.load(Ordering::SeqCst) && !self.has_workload_ended() {
+            let resuming = load.take_resuming();
+            let waiting = clients
+                .iter_mut()
+                .filter(|one| one.is_connected && resuming.contains(&one.state.client.node()));
+            join_all(
+                waiting
+                    .zip(keys.iter().cycle())
+                    .map(|(one, key)| one.read(key))
+                    .collect::<Vec<_>>(),
+            )
+            .await;
+
+            let faults = self.recorder.active_faults();
+            let now = self.recorder.elapsed();
+            let (racers, readers) = clients.split_at_mut(racer_count as usize);
+            if !faults.iter().all(|kind| SLOWDOWNS.contains(kind)) || load.is_paused() {
+                next_refresh = now + REFRESH_INTERVAL / 4;
+            } else if now >= next_refresh {
+                next_refresh = now + REFRESH_INTERVAL;
+                join_all(readers.iter_mut().map(|reader| reader.connect_and_read(&keys[0]))).await;
+            } else if now >= next_race && !racers.is_empty() {
+                next_race = now.saturating_add(race_interval);
+                races += 1;
+                race(racers, &keys, races % 2 == 0).await;
+            }
+
+            let is_paused = faults.contains(&FaultKind::Pause);
+            <W::Env as Env>::Runtime::sleep(if is_paused { RESUME_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        }
+        keys.into_iter().filter(|_| races > 0).collect()
+    }
+
+    /// Returns the racers, which share the node that leads now, followed by a reader for each node.
+    fn waiting_clients(&self) -> Vec<WaitingClient<W::Env, W::Client>> {
+        let counts = self.spec.clients.pile_ups;
+        let nodes = self.world.nodes();
+        let leader = self.recorder.counts().leader.map(|(node, _)| node);
+        let shared = leader.filter(|node| nodes.contains(node)).or(nodes.first().copied());
+
+        let homes = std::iter::repeat_n(shared.unwrap_or(NodeId(1)), counts.racers as usize).chain(nodes);
+        let numbers = self.spec.total_clients() - counts.clients()..self.spec.total_clients();
+        let clients = numbers.zip(homes).map(|(number, node)| WaitingClient {
+            state: self.client(node, number),
+            is_connected: false,
+        });
+        clients.collect()
+    }
+}
+
+/// Runs one race for the first key. A head start suits a slow disk, but a fast one would have finished by then.
+async fn race<E: Env, C: Client>(racers: &mut [WaitingClient<E, C>], keys: &[String], has_head_start: bool) {
+    let ([blocker, rivals @ ..], [contested, ..], [.., other]) = (racers, keys, keys) else {
+        return;
+    };
+    let reads = join_all(rivals.iter_mut().map(|rival| rival.connect_and_read(contested)));
+    join(blocker.connect_and_read(other), reads).await;
+    if !blocker.is_connected || !rivals.iter().all(|rival| rival.is_connected) {
+        return;
+    }
+
+    let swaps = async {
+        if has_head_start {
+            E::Runtime::sleep(HEAD_START).await;
+        }
+        join_all(rivals.iter_mut().map(|rival| rival.swap(contested))).await;
+    };
+    join(blocker.swap(other), swaps).await;
+}

@@ -1,0 +1,73 @@
+//! Restarts all nodes at the end of a run, because some bugs leave memory right and the disk wrong.
+//!
+//! A restart can also repair what was wrong in memory, so every key is read and the replicas are compared on both sides of
+//! it. Only the later reads are marked as final: a store that allows stale reads may fall behind while it recovers.
+
+use std::collections::BTreeSet;
+
+use tribunal_history::{Fault, NemesisAction, Select};
+use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target as _};
+use tribunal_workload::Workload;
+use tribunal_world::World;
+
+use super::Phases;
+use crate::checks::observations::Observations;
+use crate::config::nemesis::trigger_set::KILL;
+
+/// The cause of the kill in the history.
+pub(crate) const FINAL_RESTART: &str = "the final restart";
+
+impl<W: World> Phases<'_, W> {
+    /// Reads and compares, restarts the nodes, and waits until they serve. A cluster that has already failed is left as it
+    /// is, so that the restart does not get the blame.
+    pub(super) async fn final_restart(&self, keys: &BTreeSet<String>, seen: &mut Observations) {
+        if seen.progress.iter().flatten().any(|node| node.read_after.is_none()) {
+            return;
+        }
+
+        // Reading empties a queue, and the final requests of a user's workload may have effects too.
+        let workload = &self.spec.clients.workload;
+        let can_read_twice = workload.profile().is_built_in && workload.name() != Workload::Queue.name();
+        let keys = if can_read_twice { keys } else { &BTreeSet::new() };
+        self.read_on_each_node(keys.clone(), false, seen).await;
+        self.compare_replicas(seen).await;
+        if self.has_workload_ended() || seen.have_replicas_diverged() {
+            return;
+        }
+
+        if let Err(error) = self.kill_and_restart().await {
+            return seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));
+        }
+        let reads = self
+            .read_on_each_node(keys.iter().take(1).cloned().collect(), false, seen)
+            .await;
+        for (progress, reads) in seen.progress.iter_mut().flatten().zip(reads) {
+            if !reads.unread.is_empty() && !self.stopped() {
+                progress.read_after = None;
+            }
+        }
+    }
+
+    async fn kill_and_restart(&self) -> Result<(), FaultError> {
+        let mut target = self.world.target();
+        let mut nodes = target.nodes();
+        nodes.retain(|node| target.may_hit(&KILL, *node));
+        let kill = Fault::Kill {
+            select: Select::Nodes { nodes: nodes.clone() },
+        };
+        let step = self.recorder.unscheduled_step();
+        let record = |action, detail: &str| self.recorder.nemesis(step, action, &kill, &nodes, detail);
+
+        record(NemesisAction::Start, FINAL_RESTART);
+        match target.start(&kill, &nodes).await {
+            Ok(()) => match target.effect(&kill, &nodes).await {
+                Effect::Proved(proof) => record(NemesisAction::Effective, &format!("{FINAL_RESTART}: {proof}")),
+                Effect::NotYet(reason) => record(NemesisAction::NoEffect, &reason),
+            },
+            Err(FaultError(reason)) => record(NemesisAction::Error, &reason),
+        }
+        let restarted = target.stop(&kill, &nodes).await;
+        record(NemesisAction::Stop, "");
+        restarted
+    }
+}

@@ -1,0 +1,246 @@
+//! Performs the [tour](crate::execution::tour) in a live run, again and again until its time is over.
+//!
+//! The nemesis injects the faults, and the run's clients keep their usual rate. If the run also has stalls, they hit the
+//! node that a step is about. The tour then abandons that step and sends the node a snapshot, which is the biggest change
+//! that can overtake a stalled thread.
+#![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::seq::SliceRandom as _;
+use tokio::time::sleep;
+use tribunal_history::{Fault, FaultKind, NodeId};
+use tribunal_nemesis::Effect;
+use tribunal_nemesis::requests::{FaultRequests, RequestState, RequestedFault};
+
+use super::record::TriggerCount;
+use super::stalls::Stalls;
+use crate::config::nemesis::trigger_set::KILL;
+use crate::execution::bursts::LoadControl;
+use crate::execution::recorder::Recorder;
+use crate::execution::tour::{Cast, Miss, POLL_INTERVAL, Tour, TourHost, TourStep};
+
+/// Time after which a step goes on with fewer writes than it has asked for.
+const WRITING_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Number of writes that show that the store works. Fewer could be responses that were already on their way.
+const WRITES_MIN: u64 = 10;
+
+/// Time for a node that has returned to reconnect and catch up. Many stores do not show when it has.
+const CATCH_UP_TIME: Duration = Duration::from_millis(1_500);
+
+const SNAPSHOT_TO_RUNNING_NODE: TourStep = TourStep::Lag {
+    is_long: true,
+    is_partition: true,
+};
+
+pub(super) struct LiveHost<'a> {
+    requests: &'a FaultRequests,
+    recorder: &'a Recorder,
+    load: &'a LoadControl,
+    /// Longest wait for a write or a restart.
+    patience: Duration,
+    active: RefCell<Vec<Arc<RequestedFault>>>,
+    stalls: Option<&'a Stalls>,
+    /// The node that may stall in the current step, until it has.
+    subject: Cell<Option<NodeId>>,
+}
+
+impl<'a> LiveHost<'a> {
+    pub fn new(
+        requests: &'a FaultRequests,
+        recorder: &'a Recorder,
+        load: &'a LoadControl,
+        stalls: Option<&'a Stalls>,
+        patience: Duration,
+    ) -> Self {
+        Self {
+            requests,
+            recorder,
+            load,
+            patience,
+            active: RefCell::default(),
+            stalls,
+            subject: Cell::new(None),
+        }
+    }
+
+    /// Performs steps until the future is dropped. `count` gets those with an effect as fired, and the others as skipped.
+    pub async fn run(&self, mut tour: Tour<'_, Self>, count: &RefCell<TriggerCount>) {
+        let mut steps = tour.steps();
+        if self.stalls.is_some() {
+            // Only these make a running node do rare work. Under load, its other threads would soon wait for the stalled one.
+            steps.retain(|step| {
+                matches!(
+                    step,
+                    &SNAPSHOT_TO_RUNNING_NODE
+                        | TourStep::Maintenance {
+                            is_under_load: false,
+                            ..
+                        }
+                )
+            });
+        }
+        steps.shuffle(&mut tour.rng);
+
+        for step in steps.iter().cycle() {
+            self.await_recovery().await;
+            let cast = tour.cast().await;
+            self.subject.set(tour.subject(step, &cast));
+            let stalled = tokio::select! {
+                () = self.visit(&mut tour, step, &cast, count) => None,
+                node = self.await_stall() => Some(node),
+            };
+            self.subject.set(None);
+
+            if let Some(node) = stalled {
+                self.active.take().iter().for_each(|fault| self.requests.stop(fault));
+                self.visit(&mut tour, &SNAPSHOT_TO_RUNNING_NODE, &cast.with_late(node), count)
+                    .await;
+            }
+            if let Some(stalls) = self.stalls {
+                stalls.aim_at(None);
+            }
+            if stalled.is_some() {
+                sleep(CATCH_UP_TIME).await;
+            }
+        }
+    }
+
+    async fn visit(&self, tour: &mut Tour<'_, Self>, step: &TourStep, cast: &Cast, count: &RefCell<TriggerCount>) {
+        let Ok(effect) = tour.perform(step, cast).await;
+        match effect {
+            Ok(()) => count.borrow_mut().fired += 1,
+            Err(Miss(reason)) => {
+                count.borrow_mut().skipped += 1;
+                let harness = tribunal_world_process::Harness::current();
+                harness.log(|| tracing::info!(step = step.name(), reason, "a step of the tour had no effect"));
+            }
+        }
+        if !matches!(step, TourStep::Maintenance { .. }) {
+            sleep(CATCH_UP_TIME).await;
+        }
+    }
+
+    async fn await_stall(&self) -> NodeId {
+        let Some(stalls) = self.stalls else {
+            return std::future::pending().await;
+        };
+        loop {
+            if let Some(node) = stalls.stalled_node() {
+                return node;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Lets the subject stall from now on, unless nodes are away.
+    fn arm_stalls(&self) {
+        let is_whole = !self.active.borrow().iter().any(|one| is_absence(&one.fault));
+        if let Some((stalls, subject)) = self.stalls.zip(self.subject.get()).filter(|_| is_whole) {
+            stalls.aim_at(Some(subject));
+        }
+    }
+
+    async fn await_recovery(&self) {
+        self.load.set_resting(false);
+        self.wait(|| !self.recorder.has_starting_node()).await;
+        let Ok(_) = self.write(WRITES_MIN).await;
+    }
+
+    /// Waits for a condition, and returns false if the patience ends first.
+    async fn wait(&self, condition: impl Fn() -> bool) -> bool {
+        let began = Instant::now();
+        while !condition() && began.elapsed() < self.patience {
+            sleep(POLL_INTERVAL).await;
+        }
+        condition()
+    }
+
+    fn find(&self, fault: &Fault, nodes: &[NodeId]) -> Option<Arc<RequestedFault>> {
+        let active = self.active.borrow();
+        active
+            .iter()
+            .find(|one| one.fault == *fault && one.nodes == nodes)
+            .cloned()
+    }
+}
+
+fn is_absence(fault: &Fault) -> bool {
+    matches!(fault.kind(), FaultKind::Kill | FaultKind::Isolate)
+}
+
+impl TourHost for LiveHost<'_> {
+    type Abort = Infallible;
+
+    async fn kill(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+        if !nodes.is_empty() {
+            // The history records a kill that fails. One that is skipped has found its node in another fault.
+            let _ = self.start_fault(&KILL, nodes).await;
+        }
+        Ok(())
+    }
+
+    async fn restart(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
+        self.stop_fault(&KILL, nodes).await
+    }
+
+    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
+        if !is_absence(fault) {
+            self.arm_stalls();
+        }
+        let requested = self.requests.start(fault.clone(), nodes.to_vec());
+        self.active.borrow_mut().push(Arc::clone(&requested));
+        self.wait(|| requested.state() != RequestState::Waiting).await;
+        match requested.state() {
+            RequestState::Ended(reason) => Err(Miss(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        match self.find(fault, nodes).map(|requested| requested.state()) {
+            Some(RequestState::Active(effect)) => effect,
+            _ => Effect::NotYet("it is not in effect".to_owned()),
+        }
+    }
+
+    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Infallible> {
+        if let Some(requested) = self.find(fault, nodes) {
+            self.active.borrow_mut().retain(|other| !Arc::ptr_eq(other, &requested));
+            self.arm_stalls();
+            self.requests.stop(&requested);
+            self.wait(|| matches!(requested.state(), RequestState::Ended(_))).await;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, count: u64) -> Result<bool, Infallible> {
+        self.load.set_resting(false);
+        let before = self.recorder.acknowledged_writes();
+        let written = || self.recorder.acknowledged_writes() - before;
+        if !self.wait(|| written() >= WRITES_MIN).await {
+            return Ok(false);
+        }
+
+        let began = Instant::now();
+        self.wait(|| written() >= count || began.elapsed() > WRITING_TIME_MAX)
+            .await;
+        Ok(true)
+    }
+
+    async fn write_without_some(&self, count: u64) -> Result<bool, Infallible> {
+        self.write(count).await
+    }
+
+    fn start_writing(&self, _count: u64) {
+        self.load.set_resting(false);
+    }
+
+    async fn rest(&self) {
+        self.load.set_resting(true);
+    }
+}

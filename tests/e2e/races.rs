@@ -1,0 +1,120 @@
+//! Stalls, pile-ups, the live tour and the final restart: each finds its bug in the reference store, and none accuses the
+//! correct store. `.ci/full/62-search` finds the same bugs without flags.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::path::Path;
+
+use tribunal_history::{AnomalyClass, Record as _, Report};
+
+use crate::reference_store::{copy_store, tribunal};
+
+/// A run with these flags goes on until it has found the bug, so that a slow machine only makes it longer.
+const UNTIL_FOUND: &str = "--fail-fast --time-limit 3m";
+
+#[track_caller]
+fn run(dir: &Path, code: i32, options: &str, flags: &str) -> Report {
+    let run = format!(
+        "run --system store.toml:{options} {flags} --concurrency 1n --min-ok 10 --seed 1 --no-sensitivity --json"
+    );
+    Report::from_json(&tribunal(dir, code, &run)).expect("a report")
+}
+
+fn has_fault(report: &Report, proof: &str) -> bool {
+    report
+        .faults
+        .iter()
+        .any(|fault| fault.effective && fault.detail.contains(proof))
+}
+
+#[test]
+fn racing_compare_and_sets_have_two_winners() {
+    let Some(dir) = copy_store("") else { return };
+    // With so many keys, the workload's own clients hardly ever meet on the first one.
+    let report = run(
+        dir.path(),
+        1,
+        "bug=unlocked-compare",
+        &format!("--nemesis none --keys 5000 --rate 100 {UNTIL_FOUND}"),
+    );
+    assert!(
+        report
+            .findings
+            .iter()
+            .any(|finding| finding.key.as_deref() == Some("k0")),
+        "{:?}",
+        report.findings
+    );
+}
+
+#[test]
+fn read_waits_at_a_paused_leader() {
+    let pause = r#"sequence.pause-leader.steps = [{ fault = "pause", target = "leader", for = "3s" }]"#;
+    let Some(dir) = copy_store(pause) else { return };
+
+    // Routed clients follow the new leader, so only the waiting ones can get a stale read.
+    let path = dir.path().join("store.toml");
+    let file = std::fs::read_to_string(&path).expect("the system file");
+    std::fs::write(path, file.replace("[client]", "[client]\nroute = 'leader'")).expect("written");
+
+    let report = run(
+        dir.path(),
+        1,
+        "bug=lease-ignores-pauses",
+        &format!("--nemesis pause-leader --keys 2 {UNTIL_FOUND}"),
+    );
+    assert_eq!(report.findings[0].class, AnomalyClass::StaleRead);
+}
+
+#[test]
+fn snapshot_overtakes_a_stalled_sync() {
+    let more = "nemesis.triggers = ['tour', 'stall before sync snapshot.taken']";
+    let Some(dir) = copy_store(more) else { return };
+    let report = run(
+        dir.path(),
+        1,
+        "bug=old-snapshot-wins,snapshot_every=4",
+        &format!("--nemesis none --rate 60 {UNTIL_FOUND}"),
+    );
+    assert!(has_fault(&report, "before sync snapshot.taken"), "{:?}", report.faults);
+}
+
+#[test]
+fn final_restart_shows_a_wrong_file_behind_correct_memory() {
+    let Some(dir) = copy_store("") else { return };
+    let options = "bug=snapshot-file-lacks-keys,snapshot_every=4";
+    let flags = "--nemesis none --keys 200 --rate 40 --time-limit 3s --op-timeout 5s";
+
+    let report = run(dir.path(), 1, options, &format!("{flags} --final-restart"));
+    assert!(has_fault(&report, "the final restart"), "{:?}", report.faults);
+    assert!(
+        report
+            .findings
+            .iter()
+            .all(|finding| finding.time_ns > report.faults[0].start_ns)
+    );
+}
+
+#[test]
+fn correct_store_survives_stalls_and_the_final_restart() {
+    let Some(dir) = copy_store("nemesis.triggers = ['stall for 500ms before sync']") else {
+        return;
+    };
+    let flags = "--nemesis none --rate 60 --time-limit 6s --op-timeout 5s --disk volatile --final-restart";
+    let report = run(dir.path(), 0, "snapshot_every=4", flags);
+    assert!(
+        has_fault(&report, "the call waits") && has_fault(&report, "the final restart"),
+        "{:?}",
+        report.faults
+    );
+}
+
+#[test]
+#[ignore = "full tier: waits for the bound of a slow link twice"]
+fn fixed_deadline_stops_writes_on_slow_links() {
+    let dir = tempfile::tempdir().expect("a directory");
+    tribunal(dir.path(), 0, "run --bandwidth 64KiB --seed 1");
+
+    let search = "search --defect fixed-append-deadline --nemesis link-slow --workload register --seed 1 --fail-fast";
+    let out = tribunal(dir.path(), 1, search);
+    assert!(out.contains("New: slow-links/"), "{out}");
+}
