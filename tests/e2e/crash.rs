@@ -99,6 +99,16 @@ fn every_class_of_bug_is_found_and_explained() {
     }
 }
 
+#[test]
+fn a_log_passes_only_if_it_syncs() {
+    let Some(directory) = stores() else { return };
+    fs::write(directory.path().join("log.toml"), include_str!("crash/log.toml")).expect("written");
+    fs::write(directory.path().join("log.py"), include_str!("crash/log.py")).expect("written");
+
+    assert_passes(&directory, "--system log.toml --filesystem ext4");
+    assert_found(&directory, "log.toml:writes=unsynced --filesystem ext4", "final polls");
+}
+
 /// The states of `ext4` are among those of `posix`, as a test of the model shows.
 #[test]
 #[ignore = "full tier: a crash test for each store"]

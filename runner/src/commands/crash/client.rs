@@ -76,6 +76,21 @@ impl<'a> CrashClient<'a> {
         op
     }
 
+    /// Writes to a key until that succeeds.
+    pub async fn write(&mut self, key: &str) -> Result<(), Symptom> {
+        self.retry("writes fail", |generator| generator.write(key)).await
+    }
+
+    /// Like [`CrashClient::write`], but an indeterminate attempt does not retire the client's own process. Its reads before
+    /// and after the write then count as those of one reader.
+    pub async fn write_as_other_process(&mut self, key: &str) -> Result<(), Symptom> {
+        let own = self.number;
+        self.number += generator_count(&self.session.executor.spec);
+        let written = self.write(key).await;
+        self.number = own;
+        written
+    }
+
     /// Performs operations until one succeeds. `kind` is the symptom if none does.
     pub async fn retry(&mut self, kind: &str, next: impl Fn(&mut dyn Generator) -> Op) -> Result<(), Symptom> {
         let patience = self.session.patience;

@@ -31,6 +31,9 @@ use crate::support::threads::lock;
 /// Time for replicas that may return stale data to show a write, as in an ordinary run.
 const STALENESS_MAX: Duration = Duration::from_secs(3);
 
+/// The workloads that are decided only if the final polls return every message, including that of the recovery.
+const LOG_WORKLOADS: [&str; 2] = ["log", "kafka"];
+
 /// The order in which the nodes start after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct RestartOrder {
@@ -238,12 +241,28 @@ async fn read_and_write(
         step.is_read_back = true;
     }
 
-    if session.executor.spec.clients.workload.profile().checks_liveness {
-        client
-            .retry("writes fail", |generator| generator.write(written_key))
-            .await?;
+    let workload = &session.executor.spec.clients.workload;
+    if !workload.profile().checks_liveness {
+        return Ok(());
     }
-    Ok(())
+    if LOG_WORKLOADS.contains(&workload.name()) {
+        return send_and_poll(session, client, written_key).await;
+    }
+    client.write(written_key).await
+}
+
+/// Appends to a log that the client has read to its end, and reads on. The new message may take a while to show.
+async fn send_and_poll(session: &Session<'_>, client: &mut CrashClient<'_>, key: &str) -> Result<(), Symptom> {
+    client.write_as_other_process(key).await?;
+
+    let began = Instant::now();
+    loop {
+        client.retry("reads fail", |generator| generator.read(key)).await?;
+        if !client.generator.is_read_out(key) || began.elapsed() > session.executor.spec.checks.liveness_bound {
+            return read_all(session, client, &[key.to_owned()].into()).await;
+        }
+        sleep((began.elapsed() / 4).max(WATCH_INTERVAL)).await;
+    }
 }
 
 async fn read_all(session: &Session<'_>, client: &mut CrashClient<'_>, keys: &BTreeSet<String>) -> Result<(), Symptom> {
