@@ -46,8 +46,11 @@ fn pass(dir: &TempDir, system: &str) -> String {
 
 #[test]
 fn correct_store_passes() {
-    let Some(dir) = store("") else { return };
+    // A sequence that isolates a node allows the tour's partitions too.
+    let faults = "nemesis.faults = ['cut']\nsequence.cut.steps = [{ fault = 'isolate', for = '1s' }]";
+    let Some(dir) = store(faults) else { return };
     let output = pass(&dir, "store.toml");
+    assert!(!output.contains("skipped"), "{output}");
     assert!(
         output.contains("at level ext4") && output.contains("bare quorums served"),
         "{output}"

@@ -93,11 +93,14 @@ fn require(condition: bool, otherwise: &str) -> Result<(), Miss> {
 const NO_WRITES: &str = "the store acknowledged no write while a node was away";
 const NO_LEADER: &str = "no leader is known; if the store has one, add `leader` to the system file";
 
-/// Returns true unless the system file lists its faults, and leaves out this kind.
+/// Returns true unless the system file lists its faults, and neither they nor their sequences have this kind.
 fn is_listed(spec: &RunSpec, kind: FaultKind) -> bool {
-    let list = spec.checks.extensions.nemesis.faults.as_deref().unwrap_or("all");
-    list.split(',')
-        .map(str::trim)
+    let tables = &spec.checks.extensions.nemesis;
+    let names = tables.faults.as_deref().unwrap_or("all").split(',').map(str::trim);
+    let sequences = names.clone().filter_map(|name| tables.sequences.get(name));
+    let steps = sequences.flat_map(|file| &file.sequence.steps);
+    names
+        .chain(steps.map(|step| step.fault.as_str()))
         .any(|name| name == "all" || kind.selectors().contains(&name))
 }
 
