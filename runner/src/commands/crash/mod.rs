@@ -66,7 +66,7 @@ const OVERTIME_MAX: Duration = Duration::from_secs(150);
 
 const CLUSTERS_PER_CORE_MAX: usize = 4;
 
-/// Time that a new worker needs to record a tour and to try some of its states.
+/// No worker is added with less time left than this.
 const ADMISSION_TIME_MIN: Duration = Duration::from_secs(45);
 
 /// Interval at which the display is refreshed.
@@ -160,11 +160,16 @@ impl SharedSearch {
         let admitted = self.admitted_workers.load(Ordering::SeqCst);
         if self.recovering_workers.load(Ordering::SeqCst) * 3 < admitted * 2 {
             *limit = JobLimit::new();
-        } else if self.time_left() > Some(ADMISSION_TIME_MIN) {
+        } else if self.time_left() > Some(admission_time(lock(&self.results).longest_recording)) {
             self.admitted_workers
                 .fetch_max(limit.current(admitted), Ordering::SeqCst);
         }
     }
+}
+
+/// Returns the time that a new worker needs to record a tour and to try some of its states.
+fn admission_time(longest_recording: Duration) -> Duration {
+    (2 * longest_recording).max(ADMISSION_TIME_MIN)
 }
 
 /// Runs a crash test, writes its report, and also returns the kind of each finding. A test of a series has one worker,
@@ -246,4 +251,16 @@ pub(crate) async fn run(
     }
     let report = report::write(&shared, results, &dir, policy, is_interrupted)?;
     Ok((report, dir.path().to_owned(), kinds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_worker_needs_more_time_than_a_tour_takes() {
+        let slow_tour = Duration::from_secs(280);
+        assert!(admission_time(slow_tour) > slow_tour);
+        assert_eq!(admission_time(Duration::from_secs(5)), ADMISSION_TIME_MIN);
+    }
 }

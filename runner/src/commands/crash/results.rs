@@ -28,6 +28,8 @@ pub(super) struct SearchResults {
     pub value_bytes_max: u32,
     /// The time for which the test went on after its time limit.
     pub overtime: Duration,
+    /// The longest time that a worker has needed to record a workload.
+    pub longest_recording: Duration,
     /// States that recovered only with more time or a new client.
     pub retried: Occurrences,
     /// States whose check gave no verdict.

@@ -220,7 +220,11 @@ impl SearchWorker<'_> {
             WorkloadShape::Sequence(_) => Duration::MAX,
         };
 
-        lock(&shared.results).add_recording(&recording, &shared.plan, is_required);
+        {
+            let mut results = lock(&shared.results);
+            results.add_recording(&recording, &shared.plan, is_required);
+            results.longest_recording = results.longest_recording.max(began.elapsed());
+        }
         let mut round = Round {
             failing_syncs: self.failing_syncs(&recording, script),
             ..Round::default()
