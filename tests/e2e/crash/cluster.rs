@@ -58,6 +58,16 @@ fn correct_store_passes() {
 }
 
 #[test]
+#[ignore = "full tier: a pass needs a whole tour"]
+fn tour_knows_the_leader_with_a_slow_probe() {
+    let Some(dir) = store("timeouts.leader = '3s'") else {
+        return;
+    };
+    let output = pass(&dir, "store.toml");
+    assert!(output.contains("a deposed leader returns: visible effect"), "{output}");
+}
+
+#[test]
 fn finds_a_bug_that_needs_a_quorum_without_the_leader() {
     let Some(dir) = store("") else { return };
     let output = finding(dir.path(), "follower-skips-sync");

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time within which the nemesis needs the leader. After 2 seconds it would choose another node.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
 
 /// Bounds of the interval between checks whether the nodes are ready. It grows, so that the checks do not take CPU time
 /// from a system that starts slowly.

@@ -15,6 +15,7 @@ use tribunal_world::recorder::NoRecorder;
 
 use super::crash_cause::crash_cause;
 use super::launcher::node_command;
+use super::monitor::LEADER_TIMEOUT;
 use super::node::{Lifecycle, log_size, read_tail};
 use super::probes::Probe;
 use super::{ASSERTIONS_PREFIX, Cluster, ClusterConfig, ClusterTarget, StartOptions, startup};
@@ -41,9 +42,10 @@ impl RecordedCluster {
         let (monitor, _) = Cluster::open(config, network, Arc::new(NoRecorder), options)?;
         let layout = Arc::clone(&monitor.supervisor.layout);
 
-        // Only clients with `route = "leader"` need to know the leader at all times.
+        // Clients with `route = "leader"` need to know the leader at all times, and a slow probe never runs on demand.
+        let follows_leader = layout.details.route == Route::Leader || layout.details.timeouts.leader > LEADER_TIMEOUT;
         monitor.probes.clients.leader.set(is_alone.then_some(NodeId(1)));
-        let routing = (!is_alone && layout.details.route == Route::Leader).then(|| Arc::clone(&monitor));
+        let routing = (!is_alone && follows_leader).then(|| Arc::clone(&monitor));
         let monitor_task = monitor.supervisor.harness.spawn("the cluster's monitor", async move {
             if let Some(monitor) = routing {
                 monitor.follow_named_leader().await;
