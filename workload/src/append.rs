@@ -183,6 +183,14 @@ impl Append {
 }
 
 impl Generator for Append {
+    /// The first request of a transaction only reads.
+    fn is_write(&self, op: &Op) -> bool {
+        let steps = op.input.as_elements().unwrap_or_default().iter();
+        steps
+            .filter_map(|step| step.as_elements()?.first()?.as_text())
+            .any(|function| function == "append")
+    }
+
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let count = rng.random_range(1..=self.settings.steps_max.get());
         let mut steps = Vec::new();

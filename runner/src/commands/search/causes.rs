@@ -19,6 +19,9 @@ pub(super) const ANY_FAULTS: &str = "all";
 
 const NO_FAULTS: &str = "none";
 
+/// The symptom of replicas that differ.
+pub(super) const DIVERGENCE: &str = "members-agree/members-differ";
+
 /// Returns the class of a fault, or `None` for ordinary work. The classes are coarse, because a pause and a partition expose
 /// the same bugs.
 fn fault_class(kind: FaultKind) -> Option<&'static str> {
@@ -71,23 +74,26 @@ impl<'a> Occurrence<'a> {
         self.anomaly() == AnomalyClass::StaleRead.name()
     }
 
+    /// Each promise of a watch has code of its own, while one lost write shows as several anomalies.
+    fn is_of_watch(&self) -> bool {
+        self.anomaly().starts_with("watch-")
+    }
+
     fn anomaly(&self) -> &str {
         self.symptom.split('/').nth(1).unwrap_or_default()
     }
 
-    /// Returns true if `other` had everything that this one had. Without faults, the requests are the cause.
+    /// Returns true if `other` had everything that this one had. Without faults, the requests are the cause, unless
+    /// the anomaly names it.
     fn explains(&self, other: &Occurrence<'_>) -> bool {
         self.symptom == other.symptom
             && self.faults.is_subset(&other.faults)
-            && (!self.needs_no_fault() || self.workload == other.workload)
+            && (!self.needs_no_fault() || self.workload == other.workload || self.is_of_watch())
     }
 
     /// Returns true if both could come from one bug.
     fn may_share_a_bug(&self, other: &Occurrence<'_>) -> bool {
-        // Each promise of a watch has code of its own, while one lost write shows as several anomalies.
-        let are_watches = [self.anomaly(), other.anomaly()]
-            .iter()
-            .all(|name| name.starts_with("watch-"));
+        let are_watches = self.is_of_watch() && other.is_of_watch();
         let has_faults_in_common = self.faults == other.faults || !self.faults.is_disjoint(&other.faults);
         self.workload.and(other.workload).is_none()
             || has_faults_in_common && (!are_watches || self.anomaly() == other.anomaly())
@@ -100,6 +106,8 @@ pub(super) struct Causes {
     seen: Vec<String>,
     /// Those that no simpler cause explains, the simplest first.
     causes: Vec<String>,
+    /// The crashes and divergences that some test has shown without a clearer failure.
+    independent: BTreeSet<String>,
 }
 
 impl Causes {
@@ -108,7 +116,18 @@ impl Causes {
         self.iter().any(|known| known.explains(&Occurrence::of(id)))
     }
 
-    pub fn add(&mut self, id: &str) {
+    /// Adds the failures of a test. The first is the clearest.
+    pub fn add_test<'a>(&mut self, ids: impl Iterator<Item = &'a String>) {
+        for (index, id) in ids.enumerate() {
+            self.add(id);
+            let occurrence = Occurrence::of(id);
+            if index == 0 && (occurrence.symptom == DIVERGENCE || occurrence.workload.is_none()) {
+                self.independent.insert(id.clone());
+            }
+        }
+    }
+
+    fn add(&mut self, id: &str) {
         if self.seen.iter().any(|known| known == id) {
             return;
         }
@@ -169,11 +188,27 @@ impl Causes {
         smallest
     }
 
-    /// A run takes all its findings for symptoms of the first. This separates those that need different faults.
+    /// A run takes all its findings for symptoms of the first. This corrects that with what the other tests have shown.
     pub fn separate(&self, failures: &mut [Failure]) {
+        // Replicas that differ without any fault give wrong responses of every kind.
+        let mut causes = failures.iter().map(|failure| (&failure.id, self.cause_of(&failure.id)));
+        let root = causes.find(|(_, cause)| cause.symptom == DIVERGENCE && cause.needs_no_fault());
+        if let Some(root) = root.map(|(id, _)| id.clone()) {
+            for failure in failures
+                .iter_mut()
+                .filter(|one| Occurrence::of(&one.id).workload.is_some())
+            {
+                failure.after = Some(root.clone()).filter(|root| *root != failure.id);
+            }
+            return;
+        }
+
         let mut separated: Vec<String> = Vec::new();
         for failure in failures {
             let Some(first) = failure.after.take() else { continue };
+            if self.independent.iter().any(|id| self.is_same(id, &failure.id)) {
+                continue;
+            }
             let mut clearer = std::iter::once(&first).chain(&separated);
             failure.after = clearer.find(|id| self.may_share_a_bug(id, &failure.id)).cloned();
             if failure.after.is_none() {
@@ -212,6 +247,21 @@ mod tests {
         }
     }
 
+    /// Returns the index of the failure that each one of a run follows, after a test with the failure `earlier`.
+    fn clearer<const N: usize>(earlier: &str, ids: [&str; N]) -> [Option<usize>; N] {
+        let mut failures = ids.map(|id| Failure {
+            id: id.to_owned(),
+            property: "x".to_owned(),
+            class: PropertyClass::Safety,
+            sentence: String::new(),
+            after: (id != ids[0]).then(|| ids[0].to_owned()),
+        });
+        let mut causes = Causes::default();
+        causes.add_test([earlier.to_owned()].iter());
+        causes.separate(&mut failures);
+        failures.map(|failure| ids.iter().position(|id| Some(*id) == failure.after.as_deref()))
+    }
+
     #[test]
     fn anomaly_that_needs_no_fault_does_not_absorb_others() {
         let ids = [
@@ -219,18 +269,15 @@ mod tests {
             "x/lost-write/kill.set",
             "x/lost-update/kill.set",
         ];
-        let clearer = |earlier: &str| {
-            let mut failures = ids.map(|id| Failure {
-                id: id.to_owned(),
-                property: "x".to_owned(),
-                class: PropertyClass::Safety,
-                sentence: String::new(),
-                after: (id != ids[0]).then(|| ids[0].to_owned()),
-            });
-            causes(&[earlier]).separate(&mut failures);
-            failures.map(|failure| ids.iter().position(|id| Some(*id) == failure.after.as_deref()))
-        };
-        assert_eq!(clearer("x/stale-read/kill.set"), [None, Some(0), Some(0)]);
-        assert_eq!(clearer("x/stale-read/none.set"), [None, None, Some(1)]);
+        assert_eq!(clearer("x/stale-read/kill.set", ids), [None, Some(0), Some(0)]);
+        assert_eq!(clearer("x/stale-read/none.set", ids), [None, None, Some(1)]);
+    }
+
+    #[test]
+    fn divergence_is_a_symptom_only_if_it_never_occurs_alone() {
+        let ids = ["x/lost-write/kill.set", &format!("{DIVERGENCE}/kill.set")];
+        assert_eq!(clearer(ids[0], ids), [None, Some(0)]);
+        assert_eq!(clearer(ids[1], ids), [None, None]);
+        assert_eq!(clearer(&format!("{DIVERGENCE}/none.set"), ids), [Some(1), None]);
     }
 }

@@ -359,7 +359,7 @@ impl SearchSource<'_> {
         for entry in entries {
             match entry {
                 Entry::Test(test) => {
-                    test.occurrences().for_each(|id| self.causes.add(id));
+                    self.causes.add_test(test.occurrences());
                     for id in test.failures {
                         *self.seen.entry(id).or_default() += 1;
                     }
@@ -442,12 +442,13 @@ impl SearchSource<'_> {
 
     /// Learns the causes in a run, and returns those of its failures that are not symptoms of another.
     fn distinct_failures(&mut self, run: &CampaignRun) -> Vec<Failure> {
-        run.failures.iter().for_each(|failure| self.causes.add(&failure.id));
-        let unexpected = self.results.unexpected_failures(run);
-        let mut failures = run.failures.clone();
-        self.causes.separate(&mut failures);
-        failures.retain(|failure| failure.after.is_none() || unexpected.contains(&failure.id));
-        failures
+        self.causes.add_test(run.failures.iter().map(|failure| &failure.id));
+        let mut run = run.clone();
+        self.causes.separate(&mut run.failures);
+        let unexpected = self.results.unexpected_failures(&run);
+        run.failures
+            .retain(|failure| failure.after.is_none() || unexpected.contains(&failure.id));
+        run.failures
     }
 
     /// Counts a failure, and has it reduced. Returns true if the run is worth keeping.

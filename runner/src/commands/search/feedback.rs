@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::Search;
-use super::causes::Occurrence;
+use super::causes::{DIVERGENCE, Occurrence};
 use super::draw::{DrawnTest, TestFeature, TestSettings};
 use super::journal::TestEntry;
 use super::known::KnownFailures;
@@ -23,7 +23,8 @@ const DRAWS_MAX: usize = 200;
 /// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
 const SKIP_MAX: f64 = 0.97;
 
-/// The same chance if the workload alone provokes the failure. Skipping all its tests would hide its other bugs.
+/// The same chance if the workload alone provokes the failure. Skipping all its tests would hide its other bugs. That
+/// does not apply to a divergence, after which a test shows nothing else.
 const WORKLOAD_SKIP_MAX: f64 = 0.3;
 
 /// Number of short tests before the first long one, so that easy bugs are found early and known by then.
@@ -205,7 +206,7 @@ impl FailureRisks {
             let alike = self.tests.iter().filter(|test| common.is_subset(test)).count();
             let rate = f64::from(*count) / alike as f64;
             let is_workload = common.iter().all(|feature| matches!(feature, TestFeature::Workload(_)));
-            if is_workload || self.faultless.contains(symptom) {
+            if symptom != DIVERGENCE && (is_workload || self.faultless.contains(symptom)) {
                 rate.min(WORKLOAD_SKIP_MAX)
             } else {
                 rate

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
-use tribunal_history::{AnomalyClass, FaultKind, PropertyClass, Report, log};
+use tribunal_history::{FaultKind, PropertyClass, Report, log};
 
-use super::causes::{ANY_FAULTS, Occurrence, occurrence_id};
+use super::causes::{ANY_FAULTS, DIVERGENCE, Occurrence, occurrence_id};
 use crate::batch::failure;
 use crate::batch::matching::is_lost_write;
 use crate::commands::crash::FindingKind;
@@ -68,6 +68,13 @@ fn with_faults(failure: &Failure, report: &Report) -> String {
         .filter(|one| failure::symptom(&one.property, one) == symptom);
     let found_ns = findings.map(|finding| finding.time_ns).min().unwrap_or(u64::MAX);
     let before = report.faults.iter().filter(|fault| fault.start_ns <= found_ns);
+
+    // Only the first test looks for the request behind a divergence, which would give it another ID.
+    let symptom = if symptom.starts_with(DIVERGENCE) {
+        DIVERGENCE
+    } else {
+        symptom
+    };
     occurrence_id(symptom, before.map(|fault| fault.kind), &report.run.workload)
 }
 
@@ -78,11 +85,7 @@ pub(super) fn crash_test_failures(report: &Report, kinds: &[FindingKind]) -> Vec
         id: match kind {
             FindingKind::History(property) => after_kill(&failure::symptom(property, finding)),
             FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_name(message)),
-            FindingKind::Divergence => after_kill(&format!(
-                "{}/{}",
-                BuiltIn::MembersAgree.id(),
-                AnomalyClass::MembersDiffer.name()
-            )),
+            FindingKind::Divergence => after_kill(DIVERGENCE),
             FindingKind::Other(words) => format!("{}/{}/{ANY_FAULTS}", finding.property, crash_name(words)),
         },
         property: finding.property.clone(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{Rng, RngExt as _};
 use tribunal_checker::convergence::EVENTUAL;
 
-use super::causes::Occurrence;
+use super::causes::{DIVERGENCE, Occurrence};
 use super::draw::{TestSettings, workload_of};
 use super::journal::TestEntry;
 use super::space::SearchSpace;
@@ -33,7 +33,7 @@ impl KnownFailures {
         let workload = || workload_of(&test.features).to_owned();
         let occurrences = || test.occurrences().map(|id| Occurrence::of(id));
         for occurrence in occurrences() {
-            if occurrence.symptom.starts_with(BuiltIn::MembersAgree.id()) {
+            if occurrence.symptom == DIVERGENCE {
                 self.diverging.insert(workload());
             } else if !occurrence.symptom.starts_with(BuiltIn::NoCrash.id()) {
                 self.anomalous.insert(workload());

@@ -74,7 +74,7 @@ impl SearchSummary {
                 Entry::Space(features) => summary.possible.extend(features),
                 Entry::Required(required) => summary.required = Some(required),
                 Entry::Test(test) => {
-                    test.occurrences().for_each(|id| summary.causes.add(id));
+                    summary.causes.add_test(test.occurrences());
                     grid::add_test(&mut summary.grid, &test);
                     if test
                         .exercised
