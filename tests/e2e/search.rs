@@ -100,6 +100,28 @@ fn a_failure_is_reported_once_and_survives_a_merge() {
 }
 
 #[test]
+#[ignore = "full tier: two searches"]
+fn resumed_search_reduces_its_earlier_failure_and_keeps_the_states_of_its_baseline() {
+    let Some(dir) = copy_store("") else { return };
+    let states = r#"{"format":"tribunal-search-entry","version":3,"entry":{"crash-states":{"Workload sync log":2}}}"#;
+    fs::create_dir(dir.path().join("earlier")).expect("created");
+    fs::write(dir.path().join("earlier/search.jsonl"), format!("{states}\n")).expect("written");
+
+    let search = "search --system store.toml --nemesis pause --workload register --lie stale-read --time-limit 5s --jobs 1 --seed 1 --out found";
+    let first = tribunal(dir.path(), 1, &format!("{search} --budget 1s --baseline earlier"));
+    assert!(
+        first.contains("smallest test (workloads: register; faults: pause"),
+        "{first}"
+    );
+
+    // Every drawn test has a pause, so only a reduction can do without.
+    let resumed = tribunal(dir.path(), 1, &format!("{search} --budget 50s --resume"));
+    assert!(resumed.contains("smallest test (workloads: register)"), "{resumed}");
+    let journal = fs::read_to_string(dir.path().join("found/search.jsonl")).expect("a journal");
+    assert_eq!(journal.matches(r#""Workload sync log":2"#).count(), 1);
+}
+
+#[test]
 #[ignore = "full tier: waits for several bursts of load"]
 fn the_flags_that_a_search_draws_shape_the_run() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -100,6 +100,7 @@ impl Results {
             .is_some_and(|baseline| !baseline.failures.is_empty());
         if has_baseline || !self.plan.accepted.is_empty() {
             config.fail_fast = false;
+            config.ends_at_crash = false;
             config.write_once_keys = true;
         }
     }

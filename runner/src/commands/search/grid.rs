@@ -31,10 +31,7 @@ pub(super) fn add_test(notes: &mut Notes, test: &TestEntry) {
 
 fn rows(features: &BTreeSet<TestFeature>) -> BTreeSet<&str> {
     let rows = features.iter().filter_map(|feature| match feature {
-        TestFeature::Fault(name) => Some(
-            name.parse::<FaultKind>()
-                .map_or(name.as_str(), |kind| kind.listed_group()),
-        ),
+        TestFeature::Fault(name) => Some(name.parse::<FaultKind>().map_or(name.as_str(), |kind| kind.group())),
         TestFeature::Trigger(text) if text.contains(' ') => Some("single triggers"),
         TestFeature::Trigger(name) => Some(name),
         TestFeature::FinalRestart => Some("final restart"),

@@ -54,6 +54,7 @@ impl KnownFailures {
         config.skips_narrowing = self.diverging.contains(workload);
         if self.anomalous.contains(workload) && !config.crash_test {
             config.fail_fast = false;
+            config.ends_at_crash = true;
 
             // A check reports only the first violation on each key, so a loss needs keys of its own.
             config.write_once_keys = true;

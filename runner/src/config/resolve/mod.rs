@@ -145,7 +145,7 @@ pub(crate) fn resolve(
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
-        stops_at_crash: config.fail_fast && !request.selection.outlasts_crashes,
+        stops_at_crash: config.ends_at_crash || config.fail_fast && !request.selection.outlasts_crashes,
         ok_min: config.min_ok.unwrap_or((ok_default as u64).max(1)),
     };
     let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {

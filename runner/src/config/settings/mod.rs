@@ -241,6 +241,10 @@ pub struct RunConfig {
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub(crate) fail_fast: bool,
+    /// Ends the run when a node crashes, even without `--fail-fast`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) ends_at_crash: bool,
     /// Kills the nodes at the end, instead of waiting for them to shut down.
     #[arg(skip)]
     #[serde(skip)]
