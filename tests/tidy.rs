@@ -118,6 +118,8 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/commands/search/",
     "runner/src/commands/shrink/processes.rs",
     "runner/src/commands/sweep/",
+    "runner/src/execution/tour/",
+    "runner/src/execution/triggers/live_tour.rs",
     "runner/src/support/job_limit.rs",
     "runner/src/support/threads.rs",
     "runner/src/config/model/process.rs",
