@@ -97,7 +97,7 @@ enum Verb {
     CrashTest(Box<crash_test::CrashTestArgs>),
     /// Look for bugs with short random tests until the time is up
     ///
-    /// Each test draws its workload, load, faults and settings from a seed. Flags of `tribunal run` fix what they set,
+    /// Flags of `tribunal run` fix what they set,
     /// and --workload and --nemesis list what to draw from. Each distinct failure is reported once, with its smallest
     /// test.
     Search(Box<campaign::search::SearchArgs>),

@@ -29,11 +29,11 @@ const LISTED: usize = 30;
 #[command(
     mut_arg("workload", |arg| arg.help("Workloads to draw from, separated by commas [default: all that the system supports]").long_help(None)),
     mut_arg("nemesis", |arg| arg.help("Faults to draw from; see `tribunal list faults` [default: all that the system claims to tolerate]").long_help(None)),
-    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 32s, 90s for a crash test, and more if the system starts slowly]")),
+    mut_arg("time_limit", |arg| arg.help("Length of each test [default: 8s to 90s]")),
     mut_arg("disk", |arg| arg.help("Whether killing a node loses its unsynced writes: `volatile` or `real` [default: both]")),
-    mut_arg("seed", |arg| arg.help("Seed from which the tests are drawn; all shards need the same one [default: random]")),
+    mut_arg("seed", |arg| arg.help("Seed of the tests; all shards need the same one [default: random]")),
     mut_arg("fail_fast", |arg| arg.help("End the search at the first violation that is not accepted")),
-    mut_arg("filesystem", |arg| arg.requires(Resettable::Reset).help("The states that crash tests try: `ext4` for those of ext4 and XFS, or `posix` for all that no sync forbids [default: ext4]")),
+    mut_arg("filesystem", |arg| arg.requires(Resettable::Reset).help("Level of the crash tests: `ext4` or `posix` [default: ext4]")),
     mut_arg("torn_sectors", |arg| arg.requires(Resettable::Reset)),
     mut_arg("bandwidth", |arg| arg.hide(true)),
     mut_arg("name", |arg| arg.hide(true)),
@@ -43,13 +43,13 @@ pub struct SearchArgs {
     /// How long to search
     #[arg(long, default_value = "10m", value_parser = positive_duration, value_name = "TIME")]
     budget: Duration,
-    /// Number of concurrent tests [default: as many as the machine has room for]
+    /// Number of concurrent tests [default: follows the load]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
     /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
     #[arg(long, value_parser = shard, value_name = "I/N")]
     shard: Option<Shard>,
-    /// Print the first tests that the search would draw, but run nothing
+    /// Print the first tests, but run nothing
     #[arg(long)]
     list: bool,
     #[command(flatten)]

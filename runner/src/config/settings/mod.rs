@@ -95,7 +95,7 @@ pub struct RunConfig {
     /// model allows stale reads]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) write_once_keys: bool,
-    /// Leave out the extra clients that send conflicting writes at once, and read from a node as its pause ends
+    /// Omit the extra clients that provoke races
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) no_pile_ups: bool,
     /// How long to run the workload under faults [default: 30s; 60s in simulation]
@@ -125,16 +125,15 @@ pub struct RunConfig {
     /// `kill:all` applies only to kills. `none` removes the exclusions of the system file.
     #[arg(help_heading = FAULTS, long, value_delimiter = ',', value_name = "TARGETS")]
     pub(crate) exclude: Vec<String>,
-    /// Start a fault on an event, as in `kill before rename *.snap` or `pause on log became leader`. `crash-points`
-    /// finds the events and tries the rarest first, and `tour` takes the cluster through its recovery paths. Can be repeated [default: the triggers of the system file]
+    /// Start a fault on an event, as in `kill before rename *.snap`. `crash-points`, `tour` and `stall` choose their
+    /// own events. Can be repeated [default: as in the system file]
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
     #[serde(serialize_with = "as_lines")]
     pub(crate) trigger: Vec<String>,
-    /// At the end, read every key, kill and restart all nodes, and read again
+    /// Kill and restart all nodes before the final reads
     #[arg(help_heading = FAULTS, hide_short_help = true, long)]
     pub(crate) final_restart: bool,
-    /// Instead of other faults, limit each link between nodes to this many bytes per second, and check that large writes
-    /// still succeed
+    /// Check progress with every link limited to SIZE per second
     #[arg(help_heading = FAULTS, hide_short_help = true, long, value_parser = size, value_name = "SIZE")]
     pub(crate) bandwidth: Option<u64>,
     /// Seed for the faults and requests [default: random]
