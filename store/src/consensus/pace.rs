@@ -21,6 +21,10 @@ const PIECE_BYTES_MAX: usize = 2 << 20;
 /// Election timeouts without a large call after which the measured speed is forgotten.
 const IDLE_ELECTIONS: u32 = 5;
 
+/// Slow pieces after which one of the smallest size measures the latency again. Latency that has not been measured looks
+/// like transmission time, and would keep the pieces small for the whole transfer.
+const SLOW_PIECES_PER_PROBE: u32 = 8;
+
 /// The measured speed of the link to one member.
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -30,6 +34,8 @@ pub(super) struct Pace {
     timeout: Duration,
     /// The part of a call's duration that does not depend on its size.
     latency: Duration,
+    /// The pieces that were too slow to double since a call of the smallest size.
+    slow_pieces: u32,
     /// The time at which a call last tested `piece_bytes`.
     measured_at: Duration,
 }
@@ -42,6 +48,7 @@ impl Pace {
             piece_bytes: PIECE_BYTES_FIRST,
             timeout: timeout_min(heartbeat),
             latency: Duration::ZERO,
+            slow_pieces: 0,
             measured_at: Duration::ZERO,
         }
     }
@@ -51,7 +58,14 @@ impl Pace {
         if now.saturating_sub(self.measured_at) > IDLE_ELECTIONS * self.election {
             self.piece_bytes = self.piece_bytes.min(PIECE_BYTES_FIRST);
         }
+        if self.is_probing() {
+            return PIECE_BYTES_MIN;
+        }
         self.piece_bytes
+    }
+
+    fn is_probing(&self) -> bool {
+        self.slow_pieces >= SLOW_PIECES_PER_PROBE
     }
 
     /// Returns the timeout of a call of `bytes`. A large one gets more time, since it costs more to repeat.
@@ -64,7 +78,17 @@ impl Pace {
 
     /// Records the response to a call of `bytes`.
     pub fn responded(&mut self, bytes: usize, took: Duration, now: Duration) {
+        // The piece after a probe keeps the size and the timeout of the one before it.
+        if self.is_probing() && bytes <= PIECE_BYTES_MIN {
+            self.latency = took;
+            self.slow_pieces = 0;
+            return;
+        }
+
         self.set_timeout(3 * took);
+        if bytes <= PIECE_BYTES_MIN {
+            self.slow_pieces = 0;
+        }
         if bytes <= PIECE_BYTES_MIN || took < self.latency {
             self.latency = took;
         }
@@ -79,6 +103,9 @@ impl Pace {
         let headroom = self.election.saturating_sub(self.latency);
         let target = (headroom / 3).clamp(2 * self.heartbeat, 4 * self.heartbeat);
         let transmission = took.saturating_sub(self.latency);
+        if transmission > target / 2 {
+            self.slow_pieces += 1;
+        }
         if transmission < target {
             let fitting = bytes as u128 * target.as_micros() / transmission.as_micros().max(1);
             let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
@@ -139,6 +166,22 @@ mod tests {
                     pace.responded(bytes, took, now);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn latency_does_not_keep_pieces_small() {
+        const BYTES_PER_MS: usize = 256;
+        for latency_ms in 0..900 {
+            let mut pace = default_pace();
+            let mut now = Duration::ZERO;
+            for _ in 0..30 {
+                let bytes = pace.piece_bytes(now);
+                let took = Duration::from_millis(latency_ms + (bytes / BYTES_PER_MS) as u64);
+                now += took;
+                pace.responded(bytes, took, now);
+            }
+            assert!(pace.piece_bytes >= 190 * BYTES_PER_MS, "{latency_ms} ms: {pace:?}");
         }
     }
 
