@@ -199,6 +199,7 @@ mod tests {
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
+        bandwidth=4096 final-restart=true no-pile-ups=true \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
         delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \

@@ -56,7 +56,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("search.", "vary maintenance"),
     (
         "search.tolerates.",
-        "power_failures corruption disk_errors data_loss clock_faults",
+        "power_failures corruption disk_errors data_loss clock_faults slow_links",
     ),
     ("search.accepted.", "failure system reason until"),
 ];
