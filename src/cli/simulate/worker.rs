@@ -52,16 +52,19 @@ fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
         let line = line?;
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
         let defect = args.settings.defect();
-        let mut outcome = if args.old_copies {
+        let outcome = if args.old_copies {
             run_seed_with_old_copies(seed, defect.as_deref())?
         } else if args.slow_links {
             run_seed_with_slow_links(seed, defect.as_deref())?
+        } else if is_default && seed % SLOW_LINKS_PERIOD == 0 {
+            let slow = run_seed_with_slow_links(seed, None)?;
+
+            // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
+            let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);
+            with_slow_links(run_seed(&run, seed, directory, &interrupted)?, slow)
         } else {
             run_seed(&run, seed, args.write.as_deref(), &interrupted)?
         };
-        if is_default && seed % SLOW_LINKS_PERIOD == 0 && outcome.outcome == RunOutcome::Pass {
-            outcome = with_slow_links(outcome)?;
-        }
 
         let mut out = std::io::stdout().lock();
         writeln!(out, "{}", outcome.to_json_line())?;
@@ -70,12 +73,12 @@ fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the test of slow links to a seed that has passed. It has its own cluster, so the seed's run stays the same.
-fn with_slow_links(mut passed: SeedOutcome) -> anyhow::Result<SeedOutcome> {
-    let slow = run_seed_with_slow_links(passed.seed, None)?;
-    if slow.outcome != RunOutcome::Pass {
-        return Ok(slow);
+/// Adds the test of slow links to a seed's ordinary run. It has its own cluster, so that run stays the same.
+fn with_slow_links(mut ordinary: SeedOutcome, slow: SeedOutcome) -> SeedOutcome {
+    let has_no_failure = matches!(ordinary.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage);
+    if has_no_failure && slow.outcome != RunOutcome::Pass {
+        return slow;
     }
-    passed.counters.extend(slow.counters);
-    Ok(passed)
+    ordinary.counters.extend(slow.counters);
+    ordinary
 }
