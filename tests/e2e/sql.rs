@@ -350,7 +350,7 @@ fn every_workload_passes_on_postgresql_and_the_shipped_system_survives_a_kill() 
     };
     let directory = TempDir::new().unwrap();
     let url = server.app_url();
-    for workload in ["register", "set", "bank", "rw-register"] {
+    for workload in ["register", "set", "bank", "rw-register", "listing"] {
         tribunal(directory.path(), &format!("run --url {url} -w {workload} {SHORT}"), 0);
     }
     drop(server);

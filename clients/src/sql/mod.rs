@@ -27,6 +27,7 @@ const WORKLOADS: &[(&str, &[&str])] = &[
     ("register", &["read", "write", "cas"]),
     ("set", &["add", "read"]),
     ("bank", &["transfer", "read"]),
+    ("listing", &["add", "remove", "list"]),
 ];
 
 /// Anomalies need transactions that overlap, so the default load is higher than for other systems.

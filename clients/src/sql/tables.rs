@@ -47,9 +47,9 @@ impl Tables {
             range_count: OnceLock::new(),
         };
 
-        // A set and a bank are read with statements about one table.
+        // These workloads are read with statements about one table.
         let count = match options.workload.as_str() {
-            "set" | "bank" => 1,
+            "set" | "listing" | "bank" => 1,
             _ => 1 + options.seed % 3,
         };
         tables.keys = Vec::from_iter((0..count).map(|number| tables.name(&number.to_string())));

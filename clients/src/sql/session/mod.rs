@@ -109,7 +109,7 @@ fn key(value: Option<&Value>) -> Result<String, Abort> {
 
 fn is_read_only(kind: &str, request: &Body) -> bool {
     let steps = request.get("txn").and_then(Value::as_array);
-    kind == "read" || steps.is_some_and(|steps| steps.iter().all(|step| step[0] == "r"))
+    matches!(kind, "read" | "list") || steps.is_some_and(|steps| steps.iter().all(|step| step[0] == "r"))
 }
 
 /// Returns a stored number. Anything else stays text, which the checker reports as a value that was never written.
@@ -279,12 +279,16 @@ impl Session {
                     return Err(abort(ErrorCode::PRECONDITION_FAILED, "the register has another value"));
                 }
             }
-            ("set", "add") => {
+            ("set" | "listing", "add") => {
                 let element = integer(field("element"))?;
                 let insert = self.row(&plan, &element.to_string()).insert(Change::Set(element));
                 self.query(insert).await?;
             }
-            ("set", "read") => {
+            ("listing", "remove") => {
+                let delete = self.row(&plan, &integer(field("element"))?.to_string()).delete();
+                self.query(delete).await?;
+            }
+            ("set", "read") | ("listing", "list") => {
                 let rows = self.query(format!("SELECT val FROM {}", plan.tables[0])).await?.rows;
                 return Ok(ok.with(
                     "value",

@@ -1,9 +1,9 @@
-"""A client of registers in a JetStream stream."""
+"""A client of registers and sequence numbers in a JetStream stream."""
 
 import argparse
 import asyncio
 import json
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
@@ -14,7 +14,8 @@ from protocol import CONFLICT, INDETERMINATE, KEY_EXISTS, NO_SUCH_KEY, NOT_SUPPO
 STREAM = "T"
 NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = (10071, 10164)
-WRITES = ("write", "create", "remove")
+WRITES = ("write", "create", "remove", "generate")
+PURGE_PERIOD = 8
 ERRORS = (nats.errors.Error, OSError, asyncio.TimeoutError)
 
 
@@ -70,6 +71,16 @@ async def publish_after(stream: Any, subject: str, sequence: int, data: bytes) -
         raise Failed(CONFLICT, error) from error
 
 
+async def next_sequence(stream: Any) -> int:
+    """Publishes a message, and sometimes purges the whole stream, which must still remember its last sequence."""
+    sequence = int((await stream.publish("t.ids", b"")).seq)
+    if sequence % PURGE_PERIOD == 0:
+        # The sequence was acknowledged, whatever becomes of the purge.
+        with suppress(*ERRORS):
+            await stream.purge_stream(STREAM)
+    return sequence
+
+
 class Client:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self.url = f"nats://{arguments.address}"
@@ -119,6 +130,8 @@ class Client:
             case "remove":
                 # This is how a key-value bucket purges a key: an empty message replaces all earlier ones.
                 await stream.publish(f"t.{request['key']}", b"", headers={"Nats-Rollup": "sub"})
+            case "generate":
+                return {"id": await next_sequence(stream)}
             case "leader":
                 return {"leader": (await stream.stream_info(STREAM)).cluster.leader}
             case "setup":
