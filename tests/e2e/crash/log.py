@@ -11,8 +11,13 @@ records = [json.loads(line) for line in lines]
 os.ftruncate(log, sum(len(line) + 1 for line in lines))
 os.fsync(log)
 
+# Like a restarted Kafka leader, it does not show a log until it has confirmed where that ends.
+confirmed: set[str] = set()
+
 
 def poll(key: str, start: int) -> list[tuple[int, int]]:
+    if key not in confirmed:
+        return []
     return [(offset, message) for offset, (owner, message) in enumerate(records) if owner == key and offset >= start]
 
 
@@ -21,6 +26,7 @@ for text in sys.stdin:
     request = envelope["body"]
     body = {"type": request["type"] + "_ok", "in_reply_to": request["msg_id"]}
     if request["type"] == "send":
+        confirmed.add(request["key"])
         body["offset"] = len(records)
         records.append([request["key"], request["msg"]])
         os.write(log, json.dumps(records[-1]).encode() + b"\n")

@@ -20,6 +20,7 @@ use super::client::{CrashClient, generator_count};
 use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
 use super::history::{ClientStep, history};
 use super::nodes::ClusterFiles;
+use super::report::UNDECIDED_FILE;
 use super::symptom::{DIVERGES, Symptom};
 use crate::checks::agreement::{Agreement, Members};
 use crate::checks::exercised;
@@ -153,7 +154,11 @@ impl Executor<'_> {
             bail!("{}", property.detail);
         }
         if let Some(property) = with(Outcome::Unknown) {
-            lock(&self.shared.results).undecided.add(&property.detail);
+            let mut results = lock(&self.shared.results);
+            results
+                .undecided
+                .add(&format!("{} (see {UNDECIDED_FILE})", property.detail));
+            results.undecided_history = events.to_vec();
         }
         let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
         Ok(match failed {
@@ -245,10 +250,16 @@ async fn read_and_write(
     if !workload.profile().checks_liveness {
         return Ok(());
     }
-    if LOG_WORKLOADS.contains(&workload.name()) {
-        return send_and_poll(session, client, written_key).await;
+    if !LOG_WORKLOADS.contains(&workload.name()) {
+        return client.write(written_key).await;
     }
-    client.write(written_key).await
+
+    // A restarted leader may hide the end of a log until its followers have confirmed it, as Kafka's does. Only a new
+    // message shows where each log really ends.
+    for key in keys {
+        send_and_poll(session, client, key).await?;
+    }
+    Ok(())
 }
 
 /// Appends to a log that the client has read to its end, and reads on. The new message may take a while to show.

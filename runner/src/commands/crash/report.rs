@@ -21,6 +21,9 @@ use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::severity;
 use crate::verdict::untested::describe_untested;
 
+/// The history of the last state whose check gave no verdict.
+pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
+
 /// Writes the findings and the report.
 pub(super) fn write(
     shared: &SharedSearch,
@@ -48,6 +51,11 @@ pub(super) fn write(
     let path = dir.path().join("history.jsonl");
     let saved = save_history(events, &path).and_then(|()| jsonl::compress(&path));
     (saved.and_then(|_| std::fs::remove_file(&path))).map_err(RunError::write(&path))?;
+
+    if !results.undecided_history.is_empty() {
+        let path = dir.path().join(UNDECIDED_FILE);
+        save_history(&results.undecided_history, &path).map_err(RunError::write(&path))?;
+    }
 
     let crashes = shared.plan.describe(spec);
     let run = RunSummary {

@@ -34,6 +34,8 @@ pub(super) struct SearchResults {
     pub retried: Occurrences,
     /// States whose check gave no verdict.
     pub undecided: Occurrences,
+    /// The last history whose check gave no verdict.
+    pub undecided_history: Vec<Event>,
     pub failed: u64,
     /// The coverage of the workload's recordings, by the kind of the operation before the crash.
     pub coverage: BTreeMap<String, KindCoverage>,
