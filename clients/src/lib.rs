@@ -147,7 +147,7 @@ impl Isolation {
 }
 
 /// A function that returns the value of an environment variable.
-#[cfg(feature = "net")]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "s3"))]
 type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A function that connects to the client port of a node.

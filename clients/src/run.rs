@@ -22,11 +22,11 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const NAME_PREFIX: &str = "tribunal_";
 
 /// Maximum number of other runs that a notice names.
-#[cfg(feature = "net")]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "s3"))]
 const LEFTOVERS_SHOWN: usize = 5;
 
 /// Returns a notice about the tables or objects among `names` that belong to other runs than `own`.
-#[cfg(feature = "net")]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "s3"))]
 pub(crate) fn leftovers_notice<'a>(kind: &str, own: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
     let runs = names.filter_map(|name| name.get(..NAME_PREFIX.len() + 12));
     let runs = runs.filter(|run| {

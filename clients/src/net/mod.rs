@@ -1,6 +1,8 @@
 //! Connections with and without TLS.
 
 mod certificate;
+#[cfg(feature = "http")]
+pub mod http;
 mod tls;
 
 use std::io;

@@ -2,25 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use futures_util::future::{Either, select};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
 use hyper::{HeaderMap, StatusCode};
-use hyper_util::rt::TokioIo;
 
 use super::settings::Bucket;
 use super::sign::Canonical;
 use super::xml;
 use crate::net::Stream;
+use crate::net::http::HttpConnection;
 use crate::{ClientError, Secret};
-
-/// Maximum size of a response. A page of 1,000 versions has less than a megabyte.
-const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum length of a server's text in an error.
 const QUOTE_CHARS_MAX: usize = 200;
@@ -111,16 +103,10 @@ impl RequestError {
     }
 }
 
-/// An open connection. It has no task of its own, so that dropping it closes the socket at once.
-struct Link {
-    sender: http1::SendRequest<Full<Bytes>>,
-    driver: http1::Connection<TokioIo<Stream>, Full<Bytes>>,
-}
-
 /// A client of one bucket.
 pub(super) struct Http {
     pub bucket: Arc<Bucket>,
-    link: Option<Link>,
+    link: Option<HttpConnection>,
 }
 
 impl Http {
@@ -138,10 +124,8 @@ impl Http {
     }
 
     /// Returns the connection, or a new one if the server has closed it since the last request.
-    async fn take_link(&mut self) -> Result<Link, RequestError> {
-        if let Some(mut link) = self.link.take()
-            && (&mut link.driver).now_or_never().is_none()
-        {
+    async fn take_link(&mut self) -> Result<HttpConnection, RequestError> {
+        if let Some(link) = self.link.take().and_then(HttpConnection::if_open) {
             return Ok(link);
         }
         let bucket = &self.bucket;
@@ -151,34 +135,19 @@ impl Http {
                 Some(tls) => tls.handshake(&bucket.host, socket).await?.stream,
                 None => socket,
             };
-            let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-            Ok::<_, AnyError>(Link { sender, driver })
+            Ok::<_, AnyError>(HttpConnection::new(stream).await?)
         };
         let failed = |error| RequestError::NotSent(format!("{}: {error}", bucket.authority));
         open.await.map_err(failed)
     }
 
     pub async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
-        let has_body = !request.body.is_empty();
         let request = self.encode(request)?;
-        let Link { mut sender, driver } = self.take_link().await?;
-        let (result, driver) = {
-            let exchange = pin!(async {
-                sender.ready().await?;
-                let (head, body) = sender.send_request(request).await?.into_parts();
-                let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
-                Ok::<_, AnyError>((head, body.to_bytes()))
-            });
-            match select(exchange, driver).await {
-                Either::Left((result, driver)) => (result, Some(driver)),
-                // The response may be complete even though the server has closed the connection.
-                Either::Right((_, exchange)) => (exchange.await, None),
-            }
-        };
-        let (head, body) = result.map_err(|error| RequestError::Broken(error.to_string()))?;
-        // A server that rejects a request without reading its body may close the connection unannounced, as MinIO does.
-        let is_reusable = head.status.is_success() || !has_body;
-        self.link = driver.filter(|_| is_reusable).map(|driver| Link { sender, driver });
+        let sent = self.take_link().await?.send(request).await;
+        let (response, link) = sent.map_err(|error| RequestError::Broken(error.to_string()))?;
+        self.link = link;
+
+        let (head, body) = response.into_parts();
         let body = String::from_utf8_lossy(&body).into_owned();
         if !head.status.is_success() {
             return Err(self.status_error(head.status, &body));
@@ -187,7 +156,7 @@ impl Http {
         Ok(Response { headers, body })
     }
 
-    fn encode(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, RequestError> {
+    fn encode(&self, request: Request) -> Result<hyper::Request<Bytes>, RequestError> {
         let bucket = &self.bucket;
         let path = match &request.object {
             Some(object) => format!("{}/{}{object}", bucket.path, bucket.prefix),

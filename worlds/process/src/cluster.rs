@@ -272,14 +272,16 @@ impl Cluster {
             options.etcd_flags,
             options.workload,
         ));
-        let clients = ClientFactory {
+        let mut clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
             dialer: network.dialer.clone(),
             built_in: options.built_in,
+            declared: None,
             errors: ProtocolErrors::default(),
             leader: KnownLeader::default(),
         };
+        clients.open_declared();
         clients
             .open_built_in()
             .map_err(|error| launcher.layout.client_error(&error))?;
@@ -328,6 +330,20 @@ impl Cluster {
     /// Returns the protocol errors of client processes so far.
     pub fn troubles(&self) -> ProtocolErrors {
         self.target.monitor.probes.clients.errors.clone()
+    }
+
+    /// Returns the requests of a declared client since the last call, each with its response and the rule that matched.
+    #[doc(hidden)]
+    pub fn take_transcript(&self) -> Vec<String> {
+        let declared = self.target.monitor.probes.clients.declared.as_ref();
+        declared.map(|client| client.take_transcript()).unwrap_or_default()
+    }
+
+    /// Returns the leader that `node` names, if the system file has a `leader`.
+    #[doc(hidden)]
+    pub async fn leader_named_by(&self, node: NodeId) -> Option<NodeId> {
+        let file = self.layout.file().filter(|file| file.leader.is_some())?;
+        self.target.monitor.named_leader(file, node).await
     }
 
     /// Returns the cuts between clients and nodes.

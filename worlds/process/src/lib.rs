@@ -18,6 +18,7 @@ pub mod children;
 pub mod client;
 pub mod cluster;
 pub mod compose;
+mod declared;
 pub mod embedded;
 pub mod env;
 pub mod error;

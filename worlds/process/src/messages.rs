@@ -1,4 +1,4 @@
-//! Clients that use Maelstrom's messages: a command of the system file, or a client that is built in.
+//! Clients that use Maelstrom's messages: a command, a client that is built in, or one that the system file declares.
 
 mod built_in;
 mod command;
@@ -18,6 +18,8 @@ use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::{Call, Client, Failure, Response};
+
+use crate::declared::DeclaredClient;
 
 /// Maximum number of different errors; further ones are only counted.
 const PROTOCOL_ERRORS_MAX: usize = 20;
@@ -59,6 +61,7 @@ pub struct MessageClient {
 pub(crate) enum Transport {
     Command(Box<CommandClient>),
     BuiltIn(BuiltInConnection),
+    Declared(DeclaredClient),
 }
 
 impl Transport {
@@ -66,6 +69,7 @@ impl Transport {
         match self {
             Self::Command(client) => client.prepare(within).await,
             Self::BuiltIn(connection) => connection.prepare(within).await,
+            Self::Declared(client) => client.prepare(within).await,
         }
     }
 
@@ -73,6 +77,7 @@ impl Transport {
         match self {
             Self::Command(client) => client.send_request(body, within).await,
             Self::BuiltIn(connection) => connection.send_request(&body, within).await,
+            Self::Declared(client) => client.send_request(&body, within).await,
         }
     }
 }
@@ -95,12 +100,14 @@ impl MessageClient {
         )
     }
 
-    /// Names the workload in the `init` request of the client's processes.
+    /// Names the workload, since several have a function `read`.
     pub(crate) fn set_workload(&mut self, name: &str) {
         self.padding = self.padding.filter(|_| name == "register");
         for transport in self.transports.values_mut() {
-            if let Transport::Command(client) = transport {
-                client.workload = Some(name.to_owned());
+            match transport {
+                Transport::Command(client) => client.workload = Some(name.to_owned()),
+                Transport::Declared(client) => client.workload = Some(name.to_owned()),
+                Transport::BuiltIn(_) => {}
             }
         }
     }
@@ -140,7 +147,7 @@ impl Client for MessageClient {
         self.route();
         let prepared = self.transport().prepare(within).await;
         // A process starts even while its node is down, so its failure says nothing about the node.
-        let is_down = prepared.is_err() && matches!(self.transport(), Transport::BuiltIn(_));
+        let is_down = prepared.is_err() && !matches!(self.transport(), Transport::Command(_));
         if let Some(router) = &mut self.router {
             router.must_choose |= is_down;
         }

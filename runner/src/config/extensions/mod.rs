@@ -297,7 +297,8 @@ fn own_workload(
             false => mistake("a built-in workload has this name; choose another one, or set only `model`"),
         };
     }
-    if !matches!(file.client, ClientKind::Command(..)) {
+    let is_declared = file.details().is_ok_and(|details| details.has_declared_client());
+    if is_declared || !matches!(file.client, ClientKind::Command(..)) {
         return mistake("your own workload needs a table [client] with a `command`");
     }
     let base = table_workload::WorkloadBase::new(name.get_ref(), table.reads, table.setup, table.last)?;

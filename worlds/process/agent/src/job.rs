@@ -120,6 +120,14 @@ impl Job {
         self
     }
 
+    /// Runs the program in another directory than the job's own, which stays reachable. The path is as the program sees it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn working_directory(mut self, directory: PathBuf) -> Self {
+        self.image_options.working_directory = Some(directory.into());
+        self
+    }
+
     /// Replaces the program and its arguments.
     #[doc(hidden)]
     #[must_use]

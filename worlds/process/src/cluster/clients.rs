@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tribunal_clients::{BuiltInClient, ClientError, Endpoint};
+use tribunal_clients::{BuiltInClient, ClientError, Dial, Endpoint};
 use tribunal_history::NodeId;
 
 use super::commands::launch;
 use super::launcher::Launcher;
 use crate::children::Spawner;
+use crate::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
 use crate::messages::{
     BuiltInConnection, ClientStart, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors, Transport,
 };
@@ -22,6 +23,8 @@ pub(super) struct ClientFactory {
     pub(super) dialer: Dialer,
     /// The built-in client that the file names with `api`. Its endpoints are the nodes that serve clients.
     pub(super) built_in: Option<Arc<BuiltInClient>>,
+    /// The shared state of the client that the file declares.
+    pub(super) declared: Option<Arc<DeclaredCluster>>,
     /// The protocol errors of the workload's clients.
     pub(super) errors: ProtocolErrors,
     /// The leader of the monitor's last poll, which routed clients follow.
@@ -33,6 +36,40 @@ impl ClientFactory {
         self.launcher.layout.serving(self.launcher.layout.nodes.clone())
     }
 
+    fn dial(&self, node: NodeId) -> Dial {
+        let dialer = self.dialer.clone();
+        let address = self.launcher.layout.client_address(node);
+        Arc::new(move || {
+            let dialer = dialer.clone();
+            let address = address.clone();
+            Box::pin(async move { dialer.connect(node, &address).await })
+        })
+    }
+
+    /// Gives the declared client, if there is one, the addresses of the nodes.
+    pub(super) fn open_declared(&mut self) {
+        let layout = &self.launcher.layout;
+        let (Some(declaration), Some(file)) = (&layout.details.declared, layout.file()) else {
+            return;
+        };
+        let endpoint = |node| {
+            (
+                node,
+                NodeEndpoint::new(&self.launcher.own_values(file, node), self.dial(node)),
+            )
+        };
+        let nodes = self.serving().into_iter().map(endpoint).collect();
+
+        // A client that outlives the cluster must not keep its hosts open.
+        let launcher = Arc::downgrade(&self.launcher);
+        let find_node = Box::new(move |name: &str| launcher.upgrade()?.node_named(name));
+        self.declared = Some(Arc::new(DeclaredCluster::new(
+            Arc::clone(declaration),
+            nodes,
+            find_node,
+        )));
+    }
+
     /// Gives the built-in client, if there is one, the addresses of the nodes.
     pub(super) fn open_built_in(&self) -> Result<(), ClientError> {
         let layout = &self.launcher.layout;
@@ -40,13 +77,9 @@ impl ClientFactory {
             return Ok(());
         };
         let endpoints = self.serving().into_iter().map(|node| {
-            let (dialer, address) = (self.dialer.clone(), layout.client_address(node));
             Ok(Endpoint {
                 url: self.launcher.values(file, node).fill(settings.url.expose()).parse()?,
-                node: Some(Arc::new(move || {
-                    let (dialer, address) = (dialer.clone(), address.clone());
-                    Box::pin(async move { dialer.connect(node, &address).await })
-                })),
+                node: Some(self.dial(node)),
             })
         });
         client.open(endpoints.collect::<Result<_, ClientError>>()?)
@@ -78,6 +111,9 @@ impl ClientFactory {
     }
 
     fn transport(&self, node: NodeId, number: Option<u32>, errors: ProtocolErrors) -> Option<Transport> {
+        if let Some(cluster) = &self.declared {
+            return DeclaredClient::new(cluster, node).map(Transport::Declared);
+        }
         if let Some(client) = &self.built_in {
             let endpoint = self.serving().iter().position(|serving| *serving == node)?;
             return Some(Transport::BuiltIn(BuiltInConnection::new(

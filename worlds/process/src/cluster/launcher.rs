@@ -125,7 +125,19 @@ impl Launcher {
         let join = details.membership.as_ref().and_then(|commands| commands.join.as_ref());
         let command = join.filter(|_| node.has_joined).or(first_start);
         let command = command.unwrap_or(&node_command(file, role)?.command);
-        Ok(self.job(file, node.id, command.render(&values), self.layout.log(node.id)))
+
+        let mut words = command.render(&values);
+        let Some(cwd) = &role.cwd else {
+            return Ok(self.job(file, node.id, words, self.layout.log(node.id)));
+        };
+
+        // `./server` is still the program beside the system file. A bare name is looked up in `PATH`.
+        let directory = self.host(node.id).locate(&file.folder);
+        if let Some(program) = words.first_mut().filter(|word| word.as_encoded_bytes().contains(&b'/')) {
+            *program = directory.join(&program).into();
+        }
+        let job = self.job(file, node.id, words, self.layout.log(node.id));
+        Ok(job.working_directory(directory.join(values.fill(cwd))))
     }
 
     /// Writes those files of a node that do not exist: the system may have stored its state in the others.
@@ -167,6 +179,35 @@ impl Launcher {
         }
     }
 
+    /// Returns the node that has this name, address or URL, unless several have it.
+    pub(super) fn node_named(&self, text: &str) -> Option<NodeId> {
+        let file = self.layout.file()?;
+        let nodes = Vec::from_iter(
+            self.layout
+                .nodes
+                .iter()
+                .map(|&node| (node, self.own_values(file, node))),
+        );
+        let only = |matches: &dyn Fn(NodeId, &Values) -> bool| {
+            let mut found = nodes.iter().filter(|(node, values)| matches(*node, values));
+            found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
+        };
+        let by_placeholder =
+            |text: &str, names: [&str; 3]| only(&|_, values| names.iter().any(|name| values.get(name) == Some(text)));
+        let by_host_name = |name: &str| only(&|node, _| self.host(node).has_name(name));
+
+        let address = match text.split_once("//") {
+            Some((_, rest)) => rest.split(['/', '?']).next()?,
+            None => text,
+        };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        by_placeholder(address, ["client", "peer", "link"])
+            .or_else(|| by_placeholder(host, ["name", "host", "link_host"]))
+            .or_else(|| by_host_name(host))
+            // Servers are often named like their hosts, but in capitals.
+            .or_else(|| by_host_name(&host.to_ascii_lowercase()))
+    }
+
     /// Returns the values of the placeholders in the system file for a node.
     pub(super) fn values(&self, file: &SystemFile, node: NodeId) -> Values {
         let members: BTreeSet<NodeId> = self.layout.members().into_iter().chain([node]).collect();
@@ -178,8 +219,11 @@ impl Launcher {
     pub(super) fn own_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let layout = &self.layout;
         let role = layout.details.roles.name_of(node);
+        let clients = layout.nodes.iter().map(|&node| (node, layout.client_address(node)));
         if let Some(endpoint) = file.endpoint(node) {
-            return Values::of_endpoint(node, &file.folder, endpoint).with_role(role);
+            return Values::of_endpoint(node, &file.folder, endpoint)
+                .with_role(role)
+                .with_client_addresses(clients);
         }
         let place = |&node| Place {
             node,
@@ -189,7 +233,9 @@ impl Launcher {
         let places: Vec<Place> = layout.nodes.iter().map(place).collect();
         let data = std::path::absolute(layout.data(node)).unwrap_or_else(|_| layout.data(node));
         let [directory, data] = [&file.folder, &data].map(|path| self.host(node).locate(path));
-        Values::of_node(node, (&directory, &data), layout.addresses.client(node), &places).with_role(role)
+        Values::of_node(node, (&directory, &data), layout.addresses.client(node), &places)
+            .with_role(role)
+            .with_client_addresses(clients)
     }
 }
 

@@ -171,7 +171,7 @@ impl Monitor {
     }
 
     /// Returns the leader as one node sees it.
-    async fn named_leader(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
+    pub(super) async fn named_leader(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
         match (&file.client, &file.leader) {
             (ClientKind::Etcd(_), Some(probe)) if probe.is_client() => {
                 self.status(node).await.ok()?.leads().then_some(node)

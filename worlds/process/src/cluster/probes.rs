@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tribunal_history::NodeId;
-use tribunal_maelstrom::{Body, ErrorCode};
+use tribunal_maelstrom::{Body, ErrorCode, excerpt};
 
 use super::clients::ClientFactory;
 use super::commands::{CommandError, CommandRunner};
@@ -29,6 +29,9 @@ const DUMP_BYTES_MAX: usize = 64 << 20;
 
 /// The words that `leader` may print on the leader itself, in place of a name.
 const IS_LEADER: [&str; 5] = ["true", "t", "leader", "primary", "master"];
+
+/// The usual outputs of `leader` on a node that does not lead, and names no other.
+const NAMES_NO_NODE: [&str; 6] = ["", "false", "f", "null", "follower", "candidate"];
 
 /// Maximum number of different errors of `leader` that are logged.
 const LEADER_ERRORS_MAX: usize = 20;
@@ -76,6 +79,8 @@ pub(super) enum ProbeError {
     Rejected(ErrorCode, String),
     #[error("the response to `holds` has no list in its field `value`")]
     NoList,
+    #[error("\"{0}\" is not the name or address of a node")]
+    UnknownNode(String),
 }
 
 /// Runs the probes of a system file.
@@ -190,32 +195,25 @@ impl Probes {
 
     /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
     pub(super) async fn named_leader(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
-        let output = self.run(file, Probe::Leader, asked).await;
-        let output = output.inspect_err(|error| self.log_leader_error(asked, error)).ok()?;
-        let word = output.split_whitespace().next()?;
-        if IS_LEADER.contains(&word.to_ascii_lowercase().as_str()) {
-            return Some(asked);
+        let named = self.ask_for_leader(file, asked).await;
+        named.inspect_err(|error| self.log_leader_error(asked, error)).ok()?
+    }
+
+    /// Like [`Probes::named_leader`], but says why there is no answer.
+    async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<Option<NodeId>, ProbeError> {
+        let output = self.run(file, Probe::Leader, asked).await?;
+        let word = output.split_whitespace().next().unwrap_or_default();
+        let lowercase = word.to_ascii_lowercase();
+        if IS_LEADER.contains(&lowercase.as_str()) {
+            return Ok(Some(asked));
         }
-        let with_values = |&node| (node, self.commands.launcher.own_values(file, node));
-        let nodes: Vec<_> = self.commands.layout().nodes.iter().map(with_values).collect();
-        let only = |text: &str, names: &[&str]| {
-            let mut found = nodes
-                .iter()
-                .filter(|(_, values)| names.iter().any(|name| values.get(name) == Some(text)));
-            found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
-        };
-        let host = word.rsplit_once(':').map_or(word, |(host, _)| host);
-        let by_host_name = |name: &str| {
-            let mut found = nodes
-                .iter()
-                .filter(|(node, _)| self.commands.launcher.host(*node).has_name(name));
-            found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
-        };
-        only(word, &["client", "peer", "link"])
-            .or_else(|| only(host, &["name", "host", "link_host"]))
-            .or_else(|| by_host_name(host))
-            // Servers are often named like their hosts, but in capitals.
-            .or_else(|| by_host_name(&host.to_ascii_lowercase()))
+
+        match self.commands.launcher.node_named(word) {
+            None if !NAMES_NO_NODE.contains(&lowercase.as_str()) => {
+                Err(ProbeError::UnknownNode(excerpt(word.as_bytes())))
+            }
+            node => Ok(node),
+        }
     }
 
     /// Logs each error once. They are normal during faults, but they also explain a leader that was never seen.

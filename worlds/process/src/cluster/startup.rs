@@ -21,6 +21,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
     let (nodes, layout) = (&monitor.supervisor, &monitor.supervisor.layout);
     let (system, timeout) = (&layout.config.system, layout.config.start_timeout);
+    if let Some(declared) = &monitor.probes.clients.declared {
+        declared.tls().map_err(|error| layout.client_error(&error))?;
+    }
+
     if let Some(file) = layout.file().filter(|_| !system.is_running()) {
         start_roles(monitor, file, timeout).await?;
     } else {
@@ -57,6 +61,11 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
     let mut groups = Vec::new();
     for (role, numbers) in layout.details.roles.iter() {
         let mut first: Vec<NodeId> = numbers.map(NodeId).collect();
+        if role.waits_for_leader {
+            // Raft admits one new member at a time.
+            groups.extend(first.into_iter().map(|node| vec![node]));
+            continue;
+        }
         let rest = first.split_off(usize::from(role.bootstrap.is_some()));
         groups.extend([first, rest]);
     }
@@ -65,12 +74,55 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
         groups = vec![groups.concat()];
     }
     for group in groups.into_iter().filter(|group| !group.is_empty()) {
-        for node in group {
+        for &node in &group {
             monitor.supervisor.start(&mut monitor.supervisor.lock(), node)?;
         }
         monitor.wait_until_ready(timeout, true).await?;
+
+        let roles = &layout.details.roles;
+        if roles.of(group[0]).waits_for_leader && roles.is_first(group[0]) {
+            wait_for_first_election(monitor, file, group[0], timeout).await?;
+        }
     }
     Ok(())
+}
+
+/// Waits until the first node names a leader, which the others need in order to join.
+async fn wait_for_first_election(
+    monitor: &Monitor,
+    file: &SystemFile,
+    node: NodeId,
+    timeout: Duration,
+) -> Result<(), WorldError> {
+    let deadline = Instant::now() + timeout;
+    monitor
+        .supervisor
+        .harness
+        .wait_for(format_args!("{node} to name a leader"));
+
+    while monitor.named_leader(file, node).await.is_none() {
+        monitor.check_startup()?;
+        if Instant::now() > deadline {
+            return Err(no_leader(monitor, file, node, timeout).await);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn no_leader(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: Duration) -> WorldError {
+    let output = match monitor.probes.run(file, Probe::Leader, node).await {
+        Ok(text) if monitor.probes.clients.declared.is_some() => {
+            format!("selected {text:?}; if that is a node, set `client.node_id`")
+        }
+        Ok(text) => format!("printed {text:?}"),
+        Err(error) => format!("failed: {error}"),
+    };
+    monitor.not_ready(
+        node,
+        timeout,
+        format!("there is no leader; on {node}, `leader` {output}"),
+    )
 }
 
 async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
@@ -154,13 +206,7 @@ async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration
             .first()
             .filter(|_| Instant::now() > deadline)
         {
-            let output = monitor.probes.run(file, Probe::Leader, node).await;
-            let output = output.map_or_else(|error| format!("failed: {error}"), |text| format!("printed {text:?}"));
-            return Err(monitor.not_ready(
-                node,
-                timeout,
-                format!("there is no leader; on {node}, `leader` {output}"),
-            ));
+            return Err(no_leader(monitor, file, node, timeout).await);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

@@ -3,7 +3,7 @@
 //! The file is TOML; `docs/reference/system-file.md` describes it. It is checked completely when it is read, and an
 //! error has its line, its column and the correct form.
 
-mod client;
+pub(crate) mod client;
 pub(crate) mod command;
 pub(crate) mod compose;
 pub(crate) mod declared;
@@ -102,7 +102,8 @@ pub struct NodeCommand {
 pub enum ClientKind {
     /// A client of etcd's API.
     Etcd(Functions),
-    /// A process that uses Maelstrom's messages, or the built-in client in [`Details::api`].
+    /// A process that uses Maelstrom's messages, a client that the file declares, or the built-in client in
+    /// [`Details::api`].
     Command(Template, Functions),
 }
 
@@ -203,10 +204,13 @@ impl SystemFile {
     /// Like [`SystemFile::functions`], but by name, and so for all built-in workloads. The default workload is first.
     #[doc(hidden)]
     pub fn functions_by_name(&self) -> FunctionsByName {
-        let more = self.details().map(|details| details.more_functions);
+        let details = self.details().unwrap_or_default();
         let others = self.functions().iter();
         let others = others.map(|(workload, functions)| (workload.name(), functions.clone()));
-        others.chain(more.unwrap_or_default()).collect()
+
+        let mut all: FunctionsByName = others.chain(details.more_functions).collect();
+        all.sort_by_key(|(name, _)| Some(*name) != details.default_workload.as_deref());
+        all
     }
 
     /// Checks that the file's client can run a built-in workload.
@@ -222,7 +226,7 @@ impl SystemFile {
             line: 1,
             column: 1,
             message: "expected a table [client] with a `command` and its functions, such as \
-                      functions.register = [\"read\", \"write\"]"
+                      functions.register = [\"read\", \"write\"], or with an `api`"
                 .to_owned(),
         })
     }

@@ -1,6 +1,6 @@
 //! Commands and files with placeholders, as used in system files.
 
-mod syntax;
+pub(crate) mod syntax;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -43,10 +43,12 @@ pub const PLACEHOLDERS: [(&str, &str); 16] = [
     ("peers", "the {link} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
 ];
 
-/// Returns whether `name` is a placeholder: one of [`PLACEHOLDERS`], or that of a node, such as `n2` or `n2_host`.
+/// Returns whether `name` is a placeholder: one of [`PLACEHOLDERS`], `index`, or that of a node, such as `n2_host`.
 fn is_known(name: &str) -> bool {
-    let number = name.strip_suffix("_host").unwrap_or(name).strip_prefix('n');
-    PLACEHOLDERS.iter().any(|(known, _)| *known == name)
+    let node = name.strip_suffix("_host").or(name.strip_suffix("_client"));
+    let number = node.unwrap_or(name).strip_prefix('n');
+    name == "index"
+        || PLACEHOLDERS.iter().any(|(known, _)| *known == name)
         || number.is_some_and(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()))
 }
 
@@ -58,10 +60,14 @@ pub(super) fn check(text: &str) -> Result<(), String> {
 fn check_parts(text: &str, is_in_list: bool) -> Result<(), String> {
     parts(text).into_iter().try_for_each(|part| match part {
         Part::Placeholder(name) if !is_known(name) => {
-            let names = PLACEHOLDERS
-                .iter()
-                .map(|(known, _)| *known)
-                .chain(["all", "others", "n1", "n1_host"]);
+            let names = PLACEHOLDERS.iter().map(|(known, _)| *known).chain([
+                "index",
+                "all",
+                "others",
+                "n1",
+                "n1_host",
+                "n1_client",
+            ]);
             let known: Vec<String> = names.map(|name| format!("{{{name}}}")).collect();
             Err(unknown(
                 "placeholder",
@@ -90,6 +96,11 @@ impl Template {
         }
         words.iter().try_for_each(|word| check(word))?;
         Ok(Self(words))
+    }
+
+    /// Returns `@client`.
+    pub(super) fn client() -> Self {
+        Self(vec![CLIENT.to_owned()])
     }
 
     /// Returns the first word.
@@ -174,6 +185,7 @@ impl Values {
         values.extend([
             ("name", node.to_string()),
             ("number", node.0.to_string()),
+            ("index", node.0.saturating_sub(1).to_string()),
             ("folder", folder.display().to_string()),
             ("host", host.to_owned()),
             ("client_port", port.to_owned()),
@@ -196,6 +208,13 @@ impl Values {
     pub(crate) fn with_role(self, role: &str) -> Self {
         let role = role.to_owned();
         Self { role, ..self }
+    }
+
+    /// Sets the address at which each node serves clients.
+    pub(crate) fn with_client_addresses(mut self, addresses: impl Iterator<Item = (NodeId, String)>) -> Self {
+        self.own
+            .extend(addresses.map(|(node, address)| (format!("{node}_client"), address)));
+        self
     }
 
     /// Sets the nodes that lists cover.

@@ -35,7 +35,7 @@ pub(super) const RULES: &[KeyRule] = &[
     },
     IgnoreRule {
         settings: "timeouts.leader",
-        when: |key| !key.file.has("leader"),
+        when: |key| !key.file.has("leader") && !key.file.has("client.leader"),
         reason: "the file has no `leader`",
     },
     IgnoreRule {

@@ -36,8 +36,18 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("ssh.", "upload config sudo directory keep_data agent agent_directory"),
     (
         "client.",
-        "command api url workload isolation route failover value_bytes read_share functions.*",
+        "command api url workload isolation route failover value_bytes read_share functions.* rejected redirect node_id \
+         headers.* ignore",
     ),
+    ("client.tls.", "ca cert key server_name verify"),
+    ("client.register.*.", REQUEST_KEYS),
+    ("client.set.*.", REQUEST_KEYS),
+    ("client.counter.*.", REQUEST_KEYS),
+    ("client.queue.*.", REQUEST_KEYS),
+    ("client.unique-ids.*.", REQUEST_KEYS),
+    ("client.listing.*.", REQUEST_KEYS),
+    ("client.leader.", REQUEST_KEYS),
+    ("client.ready.", REQUEST_KEYS),
     ("fault.*.", "start stop check about target during"),
     ("membership.", "add remove list join start_first"),
     (
@@ -62,7 +72,9 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
 ];
 
 const NODE_KEYS: &str = "name count services command first_start bootstrap init ready user image data_path env.* \
-    files.* disk damage read_only faults clients min_count";
+    files.* disk damage read_only faults clients min_count cwd wait_for_leader";
+
+const REQUEST_KEYS: &str = "send body headers.* ok absent mismatch rejected";
 
 /// The same for a campaign file, apart from the flags of a run.
 const ALWAYS_APPLIED_CAMPAIGN_KEYS: &[(&str, &str)] = &[

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -11,7 +13,8 @@ use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 
 use super::command::{Words, command};
 use super::error::{Mistake, unknown};
-use super::{ClientKind, Functions, FunctionsByName, Nodes, Spanned};
+use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
+use crate::declared::{Declaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, TlsTable};
 use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
@@ -21,12 +24,13 @@ pub(crate) struct ClientTable {
     /// The command that runs a client process, which speaks the client protocol on its standard input and output. In a
     /// file without nodes, a command that uses `{data}` is an embedded engine, and runs as the only node.
     pub command: Option<Spanned<Words>>,
-    /// A built-in client, in place of a `command`: `"etcd"`, `"postgres"`, `"mysql"` or `"s3"`.
+    /// In place of a `command`, a client whose requests you declare (`"http"`, `"resp"` or `"line"`), or a built-in one
+    /// (`"etcd"`, `"postgres"`, `"mysql"` or `"s3"`).
     pub api: Option<Spanned<String>>,
-    /// For an `api` other than etcd, the URL of each node, such as `"postgres://app:secret@{client}/test"`. Default: the
+    /// For SQL and S3, the URL of each node, such as `"postgres://app:secret@{client}/test"`. Default: the
     /// usual administrator, without a password.
     pub url: Option<Spanned<String>>,
-    /// For an `api` other than etcd, the default of `--workload`.
+    /// The default of `--workload`.
     pub workload: Option<Spanned<String>>,
     /// For an `api` of SQL, the default of `--isolation`.
     pub isolation: Option<Spanned<String>>,
@@ -40,12 +44,48 @@ pub(crate) struct ClientTable {
     /// The share of the operations of built-in workloads that read, between 0 and 1. Default: about half, and 0.03 for
     /// `set`.
     pub read_share: Option<Spanned<f64>>,
-    /// Sends the values of `register` to a client `command` as text of up to this many bytes, at most 262144. Default:
+    /// Sends the values of `register` as text of up to this many bytes, at most 262144. Default:
     /// plain numbers.
     pub value_bytes: Option<Spanned<u32>>,
     /// The functions that the client implements, by workload.
     #[serde(default)]
     pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
+
+    /// The declared requests `read` and `write`, and optionally `cas`, `create` and `remove`.
+    #[serde(default)]
+    pub register: RequestTables,
+    /// The declared requests `add` and `read`.
+    #[serde(default)]
+    pub set: RequestTables,
+    /// The declared requests `add`, which adds 1, and `read`.
+    #[serde(default)]
+    pub counter: RequestTables,
+    /// The declared requests `enqueue` and `dequeue`.
+    #[serde(default)]
+    pub queue: RequestTables,
+    /// The declared request `generate`.
+    #[serde(default, rename = "unique-ids")]
+    pub unique_ids: RequestTables,
+    /// The declared requests `add`, `remove` and `list`.
+    #[serde(default)]
+    pub listing: RequestTables,
+    /// A declared request in place of the top-level `leader`.
+    pub leader: Option<RequestTable>,
+    /// A declared request in place of the top-level `ready`.
+    pub ready: Option<RequestTable>,
+    /// The responses to any declared function after which it certainly has no effect.
+    pub rejected: Option<Spanned<RuleValue>>,
+    /// Like `rejected`, but the request then goes to the node that the response names.
+    pub redirect: Option<Spanned<RuleValue>>,
+    /// How the store names a node in `leader` and `redirect`, such as `"node{number}"`. Default: by `{name}` or an address.
+    pub node_id: Option<Spanned<String>>,
+    /// HTTP headers for every declared request.
+    #[serde(default)]
+    pub headers: Headers,
+    /// For `"line"`, a pattern for the lines that are not responses, such as a greeting.
+    pub ignore: Option<Spanned<String>>,
+    /// Makes a declared client use TLS.
+    pub tls: Option<Spanned<TlsTable>>,
 }
 
 /// The nodes to which clients send their requests.
@@ -73,12 +113,72 @@ pub struct ApiSettings {
 }
 
 impl ClientTable {
-    pub(super) fn value_bytes(&self) -> Result<Option<u32>, Mistake> {
+    /// Checks the table, and stores its settings in `details`.
+    pub(super) fn check(
+        mut self,
+        span: Range<usize>,
+        nodes: &Nodes,
+        directory: &Path,
+        details: &mut Details,
+    ) -> Result<ClientKind, Mistake> {
+        self.check_api_name()?;
+        details.declared = Declaration::parse(&mut self, directory)?.map(Arc::new);
+        details.route = self.route;
+        details.promises_failover = self.failover;
+        details.value_bytes = self.value_bytes()?;
+        details.read_share = self.read_share()?;
+        details.more_functions = self.take_more_functions()?;
+
+        let default_workload = self.workload.clone();
+        let kind;
+        if let Some(declared) = &details.declared {
+            let functions_of = |name| Some(declared.functions_of(Some(name))).filter(|functions| !functions.is_empty());
+            let more = MORE_WORKLOADS
+                .iter()
+                .filter_map(|&(name, _)| Some((name, functions_of(name)?)));
+            details.more_functions = more.collect();
+
+            let functions = Workload::ALL
+                .into_iter()
+                .filter_map(|workload| Some((workload, functions_of(workload.name())?)));
+            kind = ClientKind::Command(api_command(declared.protocol.name()), functions.collect());
+        } else {
+            (kind, details.api) = self.check_kind(span, nodes)?;
+        }
+
+        if let Some(name) = default_workload.filter(|_| details.api.is_none()) {
+            let (ClientKind::Etcd(functions) | ClientKind::Command(_, functions)) = &kind;
+            let more = details.more_functions.iter().map(|(name, _)| *name);
+            let known = Vec::from_iter(functions.keys().map(|workload| workload.name()).chain(more));
+            if !known.contains(&name.get_ref().as_str()) {
+                return Err((name.span(), unknown("workload", name.get_ref(), known)));
+            }
+            details.default_workload = Some(name.into_inner());
+        }
+        Ok(kind)
+    }
+
+    fn check_api_name(&self) -> Result<(), Mistake> {
+        let known = || {
+            APIS.iter()
+                .map(|api| api.name)
+                .chain(["etcd"])
+                .chain(Protocol::ALL.map(Protocol::name))
+        };
+        match &self.api {
+            Some(name) if !known().any(|known| known == name.get_ref()) => {
+                Err((name.span(), unknown("api", name.get_ref(), known())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn value_bytes(&self) -> Result<Option<u32>, Mistake> {
         let Some(size) = &self.value_bytes else { return Ok(None) };
         let has_registers = self.functions.keys().any(|name| name.get_ref() == "register");
         let problem = match *size.get_ref() {
-            _ if self.command.is_none() || !has_registers => {
-                "this key needs a `command` with `functions.register`; remove it"
+            _ if (self.command.is_none() || !has_registers) && self.register.is_empty() => {
+                "this key needs a `command` with `functions.register`, or declared `register` requests; remove it"
             }
             bytes @ 32..=262_144 => return Ok(Some(bytes)),
             _ => "expected a number from 32 to 262144",
@@ -86,7 +186,7 @@ impl ClientTable {
         Err((size.span(), problem.to_owned()))
     }
 
-    pub(super) fn read_share(&self) -> Result<Option<f64>, Mistake> {
+    fn read_share(&self) -> Result<Option<f64>, Mistake> {
         let Some(share) = &self.read_share else { return Ok(None) };
         match *share.get_ref() {
             value if value > 0.0 && value < 1.0 => Ok(Some(value)),
@@ -98,7 +198,7 @@ impl ClientTable {
     }
 
     /// Removes and checks the functions of the workloads that are not variants of the released [`Workload`].
-    pub(super) fn take_more_functions(&mut self) -> Result<FunctionsByName, Mistake> {
+    fn take_more_functions(&mut self) -> Result<FunctionsByName, Mistake> {
         let mut taken = Vec::new();
         for &(workload, known) in MORE_WORKLOADS {
             let known = if self.api.is_none() { known } else { &[] };
@@ -109,37 +209,33 @@ impl ClientTable {
         Ok(taken)
     }
 
-    /// Checks the table. A built-in client other than etcd's counts as a command, because it also uses messages.
-    pub(super) fn check(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), Mistake> {
-        let Some(name) = self
-            .api
-            .as_ref()
-            .filter(|name| name.get_ref() != "etcd" && self.command.is_none())
-        else {
-            if let Some(key) = self.url.as_ref().or(self.workload.as_ref()).or(self.isolation.as_ref()) {
+    /// Checks a client that the file does not declare.
+    fn check_kind(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), Mistake> {
+        let api = self.api.as_ref().and_then(|name| Api::named(name.get_ref()));
+        let Some(api) = api.filter(|_| self.command.is_none()) else {
+            if let Some(key) = self.url.as_ref().or(self.isolation.as_ref()) {
                 return Err((
                     key.span(),
-                    "this key needs an `api` other than etcd; remove it".to_owned(),
+                    "this key needs an `api` for SQL or S3; remove it".to_owned(),
                 ));
             }
             return Ok((self.check_own(span, nodes)?, None));
         };
-        let settings = self.check_api(name, nodes)?;
+
+        let settings = self.check_api(api, nodes)?;
         let functions = settings.api.workloads.iter().filter_map(|(workload, functions)| {
             Some((
                 workload.parse().ok()?,
                 functions.iter().map(ToString::to_string).collect(),
             ))
         });
-        let command = Template::new(vec![format!("@{}", settings.api.name)]).map_err(|message| (span, message))?;
-        Ok((ClientKind::Command(command, functions.collect()), Some(settings)))
+        Ok((
+            ClientKind::Command(api_command(api.name), functions.collect()),
+            Some(settings),
+        ))
     }
 
-    fn check_api(&self, name: &Spanned<String>, nodes: &Nodes) -> Result<ApiSettings, Mistake> {
-        let Some(api) = Api::named(name.get_ref()) else {
-            let known = APIS.iter().map(|api| api.name).chain(["etcd"]);
-            return Err((name.span(), unknown("api", name.get_ref(), known)));
-        };
+    fn check_api(&self, api: &'static Api, nodes: &Nodes) -> Result<ApiSettings, Mistake> {
         if let Some(workload) = self.functions.keys().next() {
             let message = "this `api` has all its functions; remove them, and choose the default with `workload`";
             return Err((workload.span(), message.to_owned()));
@@ -221,6 +317,11 @@ impl ClientTable {
             )),
         }
     }
+}
+
+/// Returns the stand-in command of an `api` that uses messages, since [`ClientKind`] has no variant for those.
+fn api_command(name: &str) -> Template {
+    Template::new(vec![format!("@{name}")]).expect("the name of an API has no placeholder")
 }
 
 /// Checks a URL with the placeholders of an imaginary node. The error quotes nothing, since it may have a password.

@@ -40,6 +40,10 @@ pub struct Details {
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.
     pub api: Option<super::ApiSettings>,
+    /// The client that the file declares.
+    pub(crate) declared: Option<std::sync::Arc<crate::declared::Declaration>>,
+    /// The value of `client.workload`.
+    pub(super) default_workload: Option<String>,
     /// The functions that the client supports for the workloads that [`SystemFile::functions`] has no key for.
     pub(super) more_functions: super::FunctionsByName,
     /// The time limits.
@@ -67,6 +71,11 @@ impl Details {
     /// Returns `client.failover`.
     pub fn promises_failover(&self) -> bool {
         self.promises_failover
+    }
+
+    /// Returns true if the file declares its client's requests.
+    pub fn has_declared_client(&self) -> bool {
+        self.declared.is_some()
     }
 
     /// Returns `client.value_bytes`.

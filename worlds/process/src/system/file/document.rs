@@ -22,6 +22,7 @@ use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, SystemFile};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
 use crate::host::HostKind;
+use crate::system::template::Template;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
 #[derive(Deserialize, JsonSchema)]
@@ -134,6 +135,28 @@ fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<d
     Some(Arc::new(settings.clone()?))
 }
 
+/// Returns a probe that is either a top-level command or a request that `[client]` declares.
+fn command_or_request(
+    name: &str,
+    words: Option<Spanned<Words>>,
+    details: &Details,
+) -> Result<Option<Template>, Mistake> {
+    let is_declared = details
+        .declared
+        .iter()
+        .any(|client| client.functions_of(None).contains(name));
+    let Some(words) = words else {
+        return Ok(is_declared.then(Template::client));
+    };
+
+    let span = words.span();
+    let command = probe(words)?;
+    if is_declared && !command.is_client() {
+        return Err((span, format!("[client] also has `{name}`; remove one of them")));
+    }
+    Ok(Some(command))
+}
+
 impl Document {
     /// Checks every key, and how the keys fit together.
     pub(super) fn check(mut self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
@@ -199,24 +222,15 @@ impl Document {
         };
 
         // A test that is written in Rust may bring its own client.
-        let route = self
-            .client
-            .as_ref()
-            .map(|client| client.get_ref().route)
-            .unwrap_or_default();
-        let promises_failover = self.client.as_ref().is_some_and(|client| client.get_ref().failover);
-        let value_bytes = self
-            .client
-            .as_ref()
-            .map_or(Ok(None), |client| client.get_ref().value_bytes())?;
-        let read_share = self
-            .client
-            .as_ref()
-            .map_or(Ok(None), |client| client.get_ref().read_share())?;
-        let mut client = self.client.map(|client| (client.span(), client.into_inner()));
-        let more_functions = client.as_mut().map(|(_, client)| client.take_more_functions());
-        let client = client.map(|(span, client)| client.check(span, &nodes)).transpose()?;
-        let (client, api) = client.unwrap_or((ClientKind::Etcd(Functions::new()), None));
+        let mut of_client = Details::default();
+        let client = match self.client {
+            Some(table) => {
+                let span = table.span();
+                table.into_inner().check(span, &nodes, &folder, &mut of_client)?
+            }
+            None => ClientKind::Etcd(Functions::new()),
+        };
+
         let mut guarantees = BTreeMap::new();
         for (workload, model) in self.guarantees {
             guarantees.insert(workload_of(&workload)?, model.into_inner());
@@ -240,18 +254,13 @@ impl Document {
                 .or(self.network.map(Spanned::into_inner)),
             compose,
             roles,
-            route,
-            promises_failover,
-            value_bytes,
             is_embedded,
-            read_share,
-            api,
-            more_functions: more_functions.transpose()?.unwrap_or_default(),
             timeouts: self.timeouts.check()?,
             integrity: self.integrity.map(command).transpose()?,
             setup: steps(self.setup, true)?,
             path: requires::directories(self.path, &folder)?,
             requires: self.requires,
+            ..of_client
         };
         let file = SystemFile {
             path: path.to_owned(),
@@ -259,8 +268,8 @@ impl Document {
             name,
             build: self.build.map(command).transpose()?,
             nodes,
-            ready: self.ready.map(probe).transpose()?,
-            leader: self.leader.map(probe).transpose()?,
+            ready: command_or_request("ready", self.ready, &details)?,
+            leader: command_or_request("leader", self.leader, &details)?,
             holds: self.holds.map(probe).transpose()?,
             client,
             guarantees,

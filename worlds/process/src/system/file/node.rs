@@ -47,6 +47,11 @@ pub(crate) struct NodeTable {
     /// The command for the first start of the first node. The other nodes start once that node is ready. Default: all
     /// nodes start together.
     bootstrap: Option<Spanned<Words>>,
+    /// Whether the other nodes wait until `leader` names a node on the first one, and then start one at a time. Default: false.
+    wait_for_leader: Option<bool>,
+    /// The working directory of the node's program, such as `"{data}"`. A relative path of the program itself still starts
+    /// at the system file. Default: the directory of the system file.
+    cwd: Option<Spanned<String>>,
     /// Commands, joined by `&&`, that prepare the data directory before the first start. What they write is durable.
     init: Option<Spanned<Words>>,
     /// A command that exits 0 once a node of this role is ready. Default: the top-level `ready` if the role serves
@@ -216,7 +221,7 @@ impl NodeTable {
             Words::Line(line) => std::slice::from_ref(line),
             Words::List(words) => words.as_slice(),
         });
-        let mut texts = words.chain(self.env.values().map(Spanned::get_ref));
+        let mut texts = words.chain(self.env.values().chain(&self.cwd).map(Spanned::get_ref));
         self.data_path.is_some() || texts.any(|text| text.contains("{data}"))
     }
 
@@ -227,6 +232,8 @@ impl NodeTable {
             || self.count.is_some()
             || self.min_count.is_some()
             || self.user.is_some()
+            || self.cwd.is_some()
+            || self.wait_for_leader.is_some()
             || self.image.is_some()
             || self.data_path.is_some()
             || self.disk.is_some()
@@ -260,6 +267,10 @@ impl NodeTable {
                 "expected the name or number of a user, such as \"nobody\"".to_owned(),
             ));
         }
+        if let Some(cwd) = &self.cwd {
+            template::check(cwd.get_ref()).map_err(|message| (cwd.span(), message))?;
+        }
+
         let uses_data = self.uses_data();
         let main_command = match (self.command, &self.image) {
             (Some(words), _) => command(words)?,
@@ -305,6 +316,8 @@ impl NodeTable {
             init: steps(self.init, false)?,
             first_start: self.first_start.map(command).transpose()?,
             bootstrap: self.bootstrap.map(command).transpose()?,
+            waits_for_leader: self.wait_for_leader.unwrap_or(false),
+            cwd: self.cwd.map(Spanned::into_inner),
             ready: self.ready.map(probe).transpose()?,
             faults: self.faults.map(|names| fault_names(names, own_faults)).transpose()?,
             serves_clients: self.clients.unwrap_or(true),

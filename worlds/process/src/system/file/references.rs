@@ -16,23 +16,31 @@ pub(super) fn check(text: &str, file: &SystemFile, details: &Details) -> Result<
             return Err((start..start, unknown("role", name, roles().map(|role| &*role.name))));
         }
     }
-    // etcd's API names the leader.
-    let leader = file
-        .leader
-        .clone()
-        .filter(|_| !matches!(file.client, ClientKind::Etcd(_)));
-    let probes = [&file.ready, &leader, &file.holds]
-        .into_iter()
-        .chain(roles().map(|role| &role.ready));
-    let asks_client = probes
-        .flatten()
-        .chain(&details.setup)
-        .any(|command| command.is_client());
-    if asks_client && !matches!(file.client, ClientKind::Command(..)) {
-        let start = text.find("@client").unwrap_or(0);
+
+    let declared = details.declared.as_ref().map(|client| client.functions_of(None));
+    let probes = [("ready", &file.ready), ("leader", &file.leader), ("holds", &file.holds)];
+    let probes = probes.into_iter().chain(roles().map(|role| ("ready", &role.ready)));
+    let probes = probes.filter_map(|(name, command)| Some((name, command.as_ref()?)));
+    for (name, command) in probes.chain(details.setup.iter().map(|step| ("setup", step))) {
+        let is_supported = match (&file.client, &declared) {
+            (_, Some(declared)) => declared.contains(name),
+            (ClientKind::Etcd(_), None) => name == "leader",
+            (ClientKind::Command(..), None) => true,
+        };
+        if command.is_client() && !is_supported {
+            let start = text.find("@client").unwrap_or(0);
+            return Err((
+                start..start,
+                "@client needs a `command` in [client]; add one, or name a program here".to_owned(),
+            ));
+        }
+    }
+
+    if file.leader.is_none() && roles().any(|role| role.waits_for_leader) {
+        let start = text.rfind("wait_for_leader").unwrap_or(0);
         return Err((
             start..start,
-            "@client needs a `command` in [client]; add one, or name a program here".to_owned(),
+            "`wait_for_leader` needs a `leader` that names it; add one".to_owned(),
         ));
     }
     Ok(())

@@ -29,6 +29,10 @@ pub(crate) struct Role {
     pub init: Vec<Template>,
     pub first_start: Option<Template>,
     pub bootstrap: Option<Template>,
+    /// True if the other nodes start once the first one names a leader.
+    pub waits_for_leader: bool,
+    /// The working directory of the nodes, with placeholders.
+    pub cwd: Option<String>,
     pub ready: Option<Template>,
     /// The names of the faults that may hit the nodes; `None` permits all.
     pub faults: Option<Vec<String>>,
@@ -51,6 +55,8 @@ impl Default for Role {
             init: Vec::new(),
             first_start: None,
             bootstrap: None,
+            waits_for_leader: false,
+            cwd: None,
             ready: None,
             faults: None,
             serves_clients: true,

@@ -2,7 +2,7 @@
 
 /// The nodes that a list covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Group<'a> {
+pub(crate) enum Group<'a> {
     /// The nodes with the same role.
     All,
     /// The same, without the node itself.
@@ -13,7 +13,7 @@ pub(super) enum Group<'a> {
 
 /// A text that is repeated for each node of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct List<'a> {
+pub(crate) struct List<'a> {
     pub group: Group<'a>,
     pub item: &'a str,
     pub separator: &'a str,
@@ -21,7 +21,7 @@ pub(super) struct List<'a> {
 
 /// A part of a template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part<'a> {
+pub(crate) enum Part<'a> {
     Text(&'a str),
     Placeholder(&'a str),
     List(List<'a>),
@@ -39,7 +39,7 @@ pub(crate) fn is_word(name: &str) -> bool {
 }
 
 /// Splits a template into its parts. Braces around anything else are text, as in many configuration files.
-pub(super) fn parts(text: &str) -> Vec<Part<'_>> {
+pub(crate) fn parts(text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     let (mut rest, mut from) = (text, 0);
     while let Some(begin) = rest[from..].find('{').map(|index| from + index) {

@@ -1,0 +1,362 @@
+//! Checks the keys of `[client]` that declare a client.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tribunal_clients::net::{TlsOptions, Verification};
+
+use super::function::{Function, Output, RuleKind, SIGNATURES, Signature};
+use super::request::{Headers, RequestTemplate};
+use super::rule::{Rule, RuleValue, pattern};
+use super::template::{NODE_PLACEHOLDERS, TextTemplate};
+use super::{Declaration, Protocol};
+use crate::system::file::Spanned;
+use crate::system::file::client::ClientTable;
+use crate::system::file::error::{Mistake, unknown};
+
+/// The requests of a workload, by function.
+pub(crate) type RequestTables = BTreeMap<Spanned<String>, RequestTable>;
+
+/// A request, and the rules for its responses.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RequestTable {
+    /// The method and path, the Redis command, or the line.
+    send: Spanned<String>,
+    /// The body of an HTTP request.
+    body: Option<Spanned<String>>,
+    /// Further HTTP headers for this request.
+    #[serde(default)]
+    headers: Headers,
+    /// The request succeeded. This rule also selects the returned value. It is required, except for reads with `resp`.
+    ok: Option<Spanned<RuleValue>>,
+    /// The key has no value, or the collection is empty.
+    absent: Option<Spanned<RuleValue>>,
+    /// A `cas` found another value, or a `create` found the key.
+    mismatch: Option<Spanned<RuleValue>>,
+    /// The request had no effect, and never will.
+    rejected: Option<Spanned<RuleValue>>,
+}
+
+/// The TLS settings of a declared client.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TlsTable {
+    /// A PEM file with the trusted certificates. Default: those of this machine.
+    ca: Option<String>,
+    /// A PEM file with the client's certificate.
+    cert: Option<String>,
+    /// A PEM file with the client's key. Default: `cert`.
+    key: Option<Spanned<String>>,
+    /// The name in the nodes' certificates. Default: `{host}`.
+    server_name: Option<Spanned<String>>,
+    /// Whether to verify the nodes' certificates. Default: true.
+    verify: Option<bool>,
+}
+
+impl Declaration {
+    /// Returns the client that a table declares, or `None` if it names another kind of client.
+    pub(crate) fn parse(table: &mut ClientTable, directory: &Path) -> Result<Option<Self>, Mistake> {
+        let protocol = table.api.as_ref().and_then(|api| {
+            let protocol = Protocol::ALL
+                .into_iter()
+                .find(|protocol| protocol.name() == api.get_ref())?;
+            Some((protocol, api.span()))
+        });
+        let Some((protocol, span)) = protocol else {
+            reject(
+                table.first_declared_key(),
+                "this key needs api = \"http\", \"resp\" or \"line\"; set that, or remove the key",
+            )?;
+            return Ok(None);
+        };
+
+        table.reject_keys_of_other_clients(protocol)?;
+        if protocol == Protocol::Resp {
+            table.add_get_and_set(&span);
+        }
+        let functions = table.declared_functions(protocol)?;
+        if functions.iter().all(|function| function.signature.workload.is_none()) {
+            let message =
+                "this `api` needs requests; add `register.read` and `register.write`, as `tribunal init --api` does";
+            return Err((span, message.to_owned()));
+        }
+
+        let of_node = |text: &Spanned<String>| TextTemplate::parse(text.get_ref(), text.span(), &NODE_PLACEHOLDERS);
+        let tls = table.tls.as_ref().map(Spanned::get_ref);
+        Ok(Some(Self {
+            protocol,
+            functions,
+            tls: tls.map(|tls| tls.options(directory)).transpose()?,
+            server_name: tls.and_then(|tls| tls.server_name.as_ref()).map(of_node).transpose()?,
+            node_id: table.node_id.as_ref().map(of_node).transpose()?,
+            ignore: table
+                .ignore
+                .as_ref()
+                .map(|text| pattern(text.get_ref(), text.span()))
+                .transpose()?,
+        }))
+    }
+}
+
+impl ClientTable {
+    fn workloads(&self) -> [(&'static str, &RequestTables); 6] {
+        [
+            ("register", &self.register),
+            ("set", &self.set),
+            ("counter", &self.counter),
+            ("queue", &self.queue),
+            ("unique-ids", &self.unique_ids),
+            ("listing", &self.listing),
+        ]
+    }
+
+    fn requests(&self) -> impl Iterator<Item = &RequestTable> {
+        let of_workloads = self.workloads().into_iter().flat_map(|(_, requests)| requests.values());
+        of_workloads.chain(&self.leader).chain(&self.ready)
+    }
+
+    fn first_declared_key(&self) -> Option<Range<usize>> {
+        let texts = self
+            .requests()
+            .map(|request| &request.send)
+            .chain(self.headers.values());
+        let texts = texts.chain(&self.node_id).chain(&self.ignore).map(Spanned::span);
+        let rules = self.rejected.iter().chain(&self.redirect).map(Spanned::span);
+        texts
+            .chain(rules)
+            .chain(span_of(&self.tls))
+            .min_by_key(|span| span.start)
+    }
+
+    fn reject_keys_of_other_clients(&self, protocol: Protocol) -> Result<(), Mistake> {
+        reject(
+            span_of(&self.command),
+            "the client has both `command` and `api`; remove one",
+        )?;
+        reject(
+            span_of(&self.url),
+            "this `api` connects to each node's {client}; remove `url`",
+        )?;
+        reject(span_of(&self.isolation), "this `api` has no isolation levels")?;
+        reject(
+            self.functions.keys().next().map(Spanned::span),
+            "the declared requests are this client's functions; remove `functions`",
+        )?;
+
+        if protocol != Protocol::Line {
+            reject(span_of(&self.ignore), "this key needs api = \"line\"; remove it")?;
+        }
+        if protocol != Protocol::Http {
+            let of_requests = self
+                .requests()
+                .flat_map(|request| request.headers.values().chain(&request.body));
+            let first = self.headers.values().chain(of_requests).next();
+            reject(
+                first.map(Spanned::span),
+                "only HTTP has headers and a body; put the whole request into `send`",
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Adds the defaults of `resp`, unless the file declares only other workloads.
+    fn add_get_and_set(&mut self, span: &Range<usize>) {
+        if self.register.is_empty() && self.workloads().iter().any(|(_, requests)| !requests.is_empty()) {
+            return;
+        }
+        for (name, send, ok) in [("read", "GET {key}", ""), ("write", "SET {key} {value}", "^OK$")] {
+            self.register
+                .entry(Spanned::new(span.clone(), name.to_owned()))
+                .or_insert(RequestTable {
+                    send: Spanned::new(span.clone(), send.to_owned()),
+                    body: None,
+                    headers: Headers::new(),
+                    ok: Some(Spanned::new(span.clone(), RuleValue(ok.into()))),
+                    absent: None,
+                    mismatch: None,
+                    rejected: None,
+                });
+        }
+    }
+
+    fn declared_functions(&self, protocol: Protocol) -> Result<Vec<Function>, Mistake> {
+        let mut functions = Vec::new();
+        for (workload, requests) in self.workloads() {
+            let signatures = || {
+                SIGNATURES
+                    .iter()
+                    .filter(|signature| signature.workload == Some(workload))
+            };
+            for (name, request) in requests {
+                let Some(signature) = signatures().find(|signature| signature.name == name.get_ref()) else {
+                    let known = signatures().map(|signature| signature.name);
+                    return Err((
+                        name.span(),
+                        format!("{workload}: {}", unknown("function", name.get_ref(), known)),
+                    ));
+                };
+                functions.push(request.function(signature, self, protocol)?);
+            }
+
+            let has = |name: &str| requests.keys().any(|key| key.get_ref() == name);
+            let is_required = |name: &str| match (workload, name) {
+                ("register", "cas") => false,
+                ("register", "create" | "remove") => has("create") || has("remove"),
+                _ => true,
+            };
+            if let Some(missing) = signatures().find(|signature| is_required(signature.name) && !has(signature.name)) {
+                let message = format!("these requests also need `{workload}.{}`; add it", missing.name);
+                reject(requests.keys().next().map(Spanned::span), &message)?;
+            }
+        }
+
+        for signature in SIGNATURES.iter().filter(|signature| signature.workload.is_none()) {
+            let request = if signature.output == Output::Leader {
+                &self.leader
+            } else {
+                &self.ready
+            };
+            if let Some(request) = request {
+                functions.push(request.function(signature, self, protocol)?);
+            }
+        }
+        Ok(functions)
+    }
+}
+
+impl RequestTable {
+    fn function(
+        &self,
+        signature: &'static Signature,
+        client: &ClientTable,
+        protocol: Protocol,
+    ) -> Result<Function, Mistake> {
+        let mut known = signature.parameters.to_vec();
+        if known.contains(&"key") {
+            known.push("key_number");
+        }
+        known.push("unique");
+        known.extend(NODE_PLACEHOLDERS);
+
+        let headers = || client.headers.iter().chain(&self.headers);
+        let request = match protocol {
+            Protocol::Http => RequestTemplate::http(&self.send, headers(), self.body.as_ref(), &known)?,
+            Protocol::Resp => RequestTemplate::resp(&self.send, &known)?,
+            Protocol::Line => RequestTemplate::line(&self.send, &known)?,
+        };
+
+        // A request that ignored its key or its value would make a correct store look broken.
+        let texts = || headers().map(|(_, value)| value).chain([&self.send]).chain(&self.body);
+        let uses = |name: &str| {
+            texts().any(|text| {
+                text.get_ref()
+                    .replace("{key_number}", "{key}")
+                    .contains(&format!("{{{name}}}"))
+            })
+        };
+        if let Some(unused) = signature.parameters.iter().find(|name| !uses(name)) {
+            return Err((
+                self.send.span(),
+                format!("`{}` does not send {{{unused}}}; add it to the request", signature.name),
+            ));
+        }
+
+        Ok(Function {
+            signature,
+            request,
+            rules: self.rules(signature, client, protocol, &known)?,
+            has_padding: client.value_bytes.is_some(),
+        })
+    }
+
+    /// Returns the rules in the order in which they are tried. `ok` is last, since it is often just a status that the
+    /// other responses have too.
+    fn rules(
+        &self,
+        signature: &Signature,
+        client: &ClientTable,
+        protocol: Protocol,
+        known: &[&'static str],
+    ) -> Result<Vec<(RuleKind, Rule)>, Mistake> {
+        let own = [
+            (RuleKind::Rejected, &self.rejected),
+            (RuleKind::Absent, &self.absent),
+            (RuleKind::Mismatch, &self.mismatch),
+        ];
+        for (kind, value) in own.iter().filter(|(kind, _)| !signature.allows(*kind)) {
+            reject(
+                span_of(value),
+                &format!("`{}` has no result `{}`; remove this rule", signature.name, kind.name()),
+            )?;
+        }
+
+        let is_resp_read = protocol == Protocol::Resp && signature.returns_data();
+        let default = |pattern: &str| is_resp_read.then(|| Spanned::new(self.send.span(), RuleValue(pattern.into())));
+        let nil = default(r"^\(nil\)$");
+        let ok = self.ok.clone().or(default(""));
+        if ok.is_none() {
+            let example = if protocol == Protocol::Http { "200" } else { "'^OK$'" };
+            return Err((
+                self.send.span(),
+                format!(
+                    "`{}` has no rule for success; add one, such as ok = {example}",
+                    signature.name
+                ),
+            ));
+        }
+
+        let others = [
+            (RuleKind::Absent, &nil),
+            (RuleKind::Redirect, &client.redirect),
+            (RuleKind::Rejected, &client.rejected),
+            (RuleKind::Ok, &ok),
+        ];
+        let mut rules = Vec::new();
+        for (kind, value) in own.into_iter().chain(others) {
+            if let Some(value) = value.as_ref().filter(|_| signature.allows(kind)) {
+                rules.extend(
+                    Rule::parse_all(value, protocol, known)?
+                        .into_iter()
+                        .map(|rule| (kind, rule)),
+                );
+            }
+        }
+        Ok(rules)
+    }
+}
+
+impl TlsTable {
+    fn options(&self, directory: &Path) -> Result<TlsOptions, Mistake> {
+        if self.cert.is_none() {
+            reject(span_of(&self.key), "`key` needs the client's certificate; add `cert`")?;
+        }
+        let identity = self.cert.as_ref().map(|cert| {
+            let key = self.key.as_ref().map_or(cert, Spanned::get_ref);
+            (directory.join(cert), directory.join(key))
+        });
+
+        Ok(TlsOptions {
+            verification: if self.verify == Some(false) {
+                Verification::None
+            } else {
+                Verification::Full
+            },
+            roots: self.ca.as_ref().map(|ca| directory.join(ca)),
+            identity,
+            ..TlsOptions::default()
+        })
+    }
+}
+
+fn span_of<T>(value: &Option<Spanned<T>>) -> Option<Range<usize>> {
+    value.as_ref().map(Spanned::span)
+}
+
+/// Reports a mistake at a key, if the file has it.
+fn reject(key: Option<Range<usize>>, message: &str) -> Result<(), Mistake> {
+    key.map_or(Ok(()), |span| Err((span, message.to_owned())))
+}

@@ -1,0 +1,108 @@
+//! Texts with placeholders, whose values are escaped for the place where they appear.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::system::file::error::{Mistake, unknown};
+use crate::system::template::syntax::{Part, parts};
+
+/// The placeholders of a node that a request may use.
+pub(super) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
+
+/// Everything but the unreserved characters of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The values of the placeholders in one request. Each is a number or a string.
+pub(super) type Arguments = BTreeMap<&'static str, Value>;
+
+/// The syntax around a placeholder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Escaping {
+    Plain,
+    /// A path, a query or a form.
+    Url,
+    /// A JSON document. Outside of its strings, text gets quotes.
+    Json,
+    JsonPointer,
+}
+
+#[derive(Clone, Debug)]
+enum Segment {
+    Text(String),
+    Placeholder { name: &'static str, is_in_quotes: bool },
+}
+
+/// A text with placeholders.
+#[derive(Clone, Debug)]
+pub(super) struct TextTemplate(Vec<Segment>);
+
+impl TextTemplate {
+    /// Parses a text that is at `span` in the file, and may use the `known` placeholders.
+    pub(super) fn parse(text: &str, span: Range<usize>, known: &[&'static str]) -> Result<Self, Mistake> {
+        let mut segments = Vec::new();
+        let mut is_in_quotes = false;
+        for part in parts(text) {
+            segments.push(match part {
+                Part::Text(text) => {
+                    is_in_quotes ^= has_odd_quotes(text);
+                    Segment::Text(text.to_owned())
+                }
+                Part::Placeholder(name) => match known.iter().find(|known| **known == name) {
+                    Some(name) => Segment::Placeholder { name, is_in_quotes },
+                    None => {
+                        let known = Vec::from_iter(known.iter().map(|name| format!("{{{name}}}")));
+                        let known = known.iter().map(String::as_str);
+                        return Err((span, unknown("placeholder", &format!("{{{name}}}"), known)));
+                    }
+                },
+                Part::List(_) | Part::Unclosed(_) => {
+                    return Err((span, "a request cannot list nodes; remove the list".to_owned()));
+                }
+            });
+        }
+        Ok(Self(segments))
+    }
+
+    /// Returns the text before the first placeholder.
+    pub(super) fn prefix(&self) -> &str {
+        match self.0.first() {
+            Some(Segment::Text(text)) => text,
+            _ => "",
+        }
+    }
+
+    pub(super) fn render(&self, arguments: &Arguments, escaping: Escaping) -> String {
+        let rendered = self.0.iter().map(|segment| match segment {
+            Segment::Text(text) => text.clone(),
+            Segment::Placeholder { name, is_in_quotes } => {
+                escape(arguments.get(name).unwrap_or(&Value::Null), escaping, *is_in_quotes)
+            }
+        });
+        rendered.collect()
+    }
+}
+
+/// Returns true if a piece of JSON opens or closes a string.
+fn has_odd_quotes(text: &str) -> bool {
+    let unescaped = text.replace(r"\\", "").replace(r#"\""#, "");
+    unescaped.matches('"').count() % 2 == 1
+}
+
+fn escape(value: &Value, escaping: Escaping, is_in_quotes: bool) -> String {
+    let Value::String(text) = value else {
+        return value.to_string();
+    };
+    match escaping {
+        Escaping::Plain => text.clone(),
+        Escaping::Url => utf8_percent_encode(text, RESERVED).to_string(),
+        Escaping::Json if is_in_quotes => {
+            let quoted = value.to_string();
+            quoted[1..quoted.len() - 1].to_owned()
+        }
+        Escaping::Json => value.to_string(),
+        Escaping::JsonPointer => text.replace('~', "~0").replace('/', "~1"),
+    }
+}
