@@ -280,11 +280,7 @@ fn a_run_leaves_a_directory_that_can_be_judged_again_and_repeated() {
     let output = tribunal(&arguments);
     let judged = report(&output);
     assert_eq!(code(&output), i32::from(judged.verdict.exit_code));
-    assert!(
-        text(&output.stderr).starts_with(&format!("seed 5\nrun again: {PROGRAM} run ")),
-        "{}",
-        text(&output.stderr)
-    );
+    assert!(text(&output.stderr).starts_with("seed 5\n"), "{}", text(&output.stderr));
     assert_eq!(verdict(&judged, "linearizable"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "harness"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "no-crash"), Outcome::Pass, "{judged:?}");

@@ -140,8 +140,8 @@ fn status(property: &Property, report: &Report) -> TestCaseStatus {
 
 fn describe(text: &mut String, finding: &Finding) {
     let _ = write!(text, "\n{}\n", clean(&finding.sentence));
-    if !finding.context.is_empty() {
-        let _ = writeln!(text, "{}", clean(&finding.context));
+    for line in finding.context.lines() {
+        let _ = writeln!(text, "{}", clean(line));
     }
     if let Some(drawn) = &finding.picture {
         let _ = writeln!(text, "{}:", clean(&picture::caption(drawn)));

@@ -22,6 +22,8 @@ mod html;
 pub mod index;
 pub mod isolation;
 mod junit;
+#[doc(hidden)]
+pub mod outage;
 mod picture;
 pub mod statements;
 mod summary;

@@ -118,8 +118,12 @@ fn finding(index: usize, finding: &Finding) -> String {
         let _ = write!(text, " on {}", escape(key));
     }
     let _ = write!(text, "\n\n{}\n", escape(&finding.sentence));
-    if !finding.context.is_empty() {
-        let _ = write!(text, "\n{}\n", escape(&finding.context));
+    let (context, excerpts) = crate::outage::split_context(finding);
+    if !context.is_empty() {
+        let _ = write!(text, "\n{}\n", escape(context));
+    }
+    for (heading, lines) in excerpts {
+        let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", lines));
     }
     if let Some(drawn) = &finding.picture {
         let _ = write!(

@@ -71,6 +71,13 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     {
         lines.push(String::new());
         lines.extend(crate::finding_lines(finding));
+
+        let (context, excerpts) = crate::outage::split_context(finding);
+        lines.extend(crate::outage::is_outage(finding).then(|| context.to_owned()));
+        for (heading, text) in excerpts {
+            lines.push(format!("{heading}:"));
+            lines.extend(text.lines().map(|line| format!("  | {line}")));
+        }
     }
     if !log.is_empty() {
         lines.push(String::new());

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::program::program;
 use tribunal_runner::report::ReportWithoutHistory;
 use tribunal_runner::settings::CoverageFlags;
@@ -18,6 +17,8 @@ pub struct ReportArgs {
     pub runs_dir: PathBuf,
     #[command(flatten)]
     coverage: CoverageFlags,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     pub expect_fail: bool,
@@ -36,8 +37,9 @@ impl ReportArgs {
     pub fn finish(&self, mut report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
         report.allow_untested(&self.coverage);
         let command = format!("{} {arguments}", program());
-        let (report, dir) = report.write(&self.runs_dir, command, &ExitPolicy::new(self.expect_fail))?;
+        let (report, dir) = report.write(&self.runs_dir, command, &self.verdict.policy(self.expect_fail))?;
         results::update_index(&self.runs_dir);
+        self.verdict.open_if_requested(&dir.join("report.html"));
         results::print(&report, &dir, self.json);
         Ok(report.verdict.exit_code)
     }

@@ -85,7 +85,7 @@ pub struct CheckArgs {
     #[arg(long, value_parser = model, value_name = "MODEL")]
     consistency: Option<ConsistencyModel>,
     /// Time limit, including reading; exceeding it makes the check inconclusive
-    #[arg(long, default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(long, alias = "budget", default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
     check_time: Duration,
     /// Memory limit; exceeding it makes the check inconclusive
     #[arg(hide_short_help = true, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
@@ -101,6 +101,8 @@ pub struct CheckArgs {
     /// Directory that holds the runs
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(hide_short_help = true, long)]
     expect_fail: bool,
@@ -182,7 +184,7 @@ pub fn run(mut args: CheckArgs) -> Exit {
             .map_err(usage)?;
         return Ok(0);
     }
-    let policy = ExitPolicy::new(args.expect_fail);
+    let policy = args.verdict.policy(args.expect_fail);
     if args.follow {
         let (history, manifest) = only(&args, "--follow").map_err(usage)?;
         let specification = args.spec.clone().or_else(|| of_run(manifest.as_ref()?));
@@ -440,6 +442,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     if is_one_of_several && (is_unwritten || is_single_client) {
         status!("hint: if the files are parts of one history, such as one for each client, add --merge");
     }
+    args.verdict.open_if_requested(&dir.join("report.html"));
     results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }

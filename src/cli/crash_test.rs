@@ -2,7 +2,6 @@
 
 use clap::Args;
 use tribunal_runner::Registry;
-use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::settings::CrashTestFlags;
 
 use super::exit::{Exit, usage};
@@ -10,16 +9,18 @@ use super::{ignored, results, run};
 
 /// Flags of `tribunal crash-test`. They are the most useful ones of `tribunal run --crash-test`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("system", |arg| arg.required(true)))]
+#[command(mut_arg("system", |arg| arg.required(true)), mut_arg("time_limit", |arg| arg.visible_alias("budget")))]
 pub struct CrashTestArgs {
     #[command(flatten)]
     settings: CrashTestFlags,
+    /// Number of concurrent tests [default: follows the load]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     expect_fail: bool,
-    /// Open the report in your browser
-    #[arg(long)]
-    open: bool,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
     /// Print the report as one JSON object
     #[arg(long)]
     json: bool,
@@ -27,13 +28,11 @@ pub struct CrashTestArgs {
 
 /// Runs `tribunal crash-test`.
 pub fn run(args: &CrashTestArgs) -> Exit {
-    let settings = &args.settings;
+    let settings = args.settings.with_jobs(args.jobs.map(usize::from));
     let test = settings.test(&Registry::default()).map_err(usage)?;
     ignored::warn(&settings.ignored_by(&test));
-    let (report, dir) = run::announced(test, &ExitPolicy::new(args.expect_fail), None)?;
-    if args.open {
-        results::open(&dir.join("report.html"));
-    }
+    let (report, dir) = run::announced(test, &args.verdict.policy(args.expect_fail), None)?;
+    args.verdict.open_if_requested(&dir.join("report.html"));
     results::print(&report, &dir, args.json);
     Ok(report.verdict.exit_code)
 }

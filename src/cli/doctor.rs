@@ -24,6 +24,9 @@ pub struct DoctorArgs {
     /// System file to diagnose, such as toy/store.toml [default: try every fault on this machine]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
+    /// The same as FILE
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    system: Option<PathBuf>,
     /// How long to wait for each response of the client [default: 1s, or that of the system file]
     #[arg(long, value_parser = super::values::positive_duration, value_name = "TIME")]
     op_timeout: Option<Duration>,
@@ -43,7 +46,7 @@ pub fn run(args: &DoctorArgs) -> Exit {
             Err(error) => answer!("no     cannot remove the {name} containers of killed runs: {error}"),
         }
     }
-    let Some(path) = &args.file else {
+    let Some(path) = args.file.as_ref().or(args.system.as_ref()) else {
         return host(&args.runs_dir);
     };
     reject_system_name(path).map_err(usage)?;

@@ -1,6 +1,7 @@
 //! `tribunal init`: writes a system file, a client and a toy store, which work together and are meant to be replaced.
 
 mod compose;
+mod declared;
 mod embedded;
 
 use std::fs;
@@ -20,9 +21,12 @@ pub struct InitArgs {
     /// Directory to create, which also names the system [default: with --from-compose, that of the file]
     #[arg(required_unless_present = "from_compose")]
     name: Option<PathBuf>,
-    /// Programming language of the client and the toy store
-    #[arg(long, value_enum, required_unless_present_any = ["from", "from_compose", "embedded"])]
+    /// Programming language of the client and the toy store [default: python]
+    #[arg(long, value_enum)]
     lang: Option<Language>,
+    /// Declare the client in the system file, for this protocol
+    #[arg(long, value_enum, conflicts_with_all = ["lang", "from", "embedded", "with"])]
+    api: Option<declared::Api>,
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
     #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
     from: Option<Shipped>,
@@ -148,6 +152,9 @@ impl InitArgs {
                 .chain(others)
                 .collect();
         }
+        if let Some(api) = self.api {
+            return api.files(name);
+        }
         let lang = self.lang.unwrap_or(Language::Python);
         if self.embedded {
             return embedded::files(lang, name);
@@ -176,15 +183,20 @@ fn schema_for(system_file: &mut String) -> String {
 /// Runs `tribunal init`.
 pub fn run(args: &InitArgs) -> Exit {
     let paths = match (&args.from_compose, args.name.as_deref()) {
-        (Some(file), directory) => compose::write(file, directory, args.from, &args.compose).map_err(usage)?,
+        (Some(file), directory) => {
+            compose::write(file, directory, args.from, args.api, &args.compose).map_err(usage)?
+        }
         (None, directory) => {
             let directory = directory.expect("clap requires it");
             let name = directory.file_name().unwrap_or_default().to_string_lossy();
             let mut files = args.files(&name);
             let schema = schema_for(&mut files[0].1);
             files.push((SCHEMA_FILE.to_owned(), schema));
-            let workflow = include_str!("init/github-workflow.yml").replace(NAME, &name);
-            files.push(("github-workflow.yml".to_owned(), workflow));
+            let workflow = match args.embedded {
+                true => include_str!("init/embedded/github-workflow.yml"),
+                false => include_str!("init/github-workflow.yml"),
+            };
+            files.push(("github-workflow.yml".to_owned(), workflow.replace(NAME, &name)));
             write(directory, &name, &files).map_err(usage)?;
             files.iter().map(|(file, _)| directory.join(file)).collect()
         }

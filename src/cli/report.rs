@@ -49,13 +49,19 @@ pub fn run(args: ReportArgs) -> Exit {
     Ok(0)
 }
 
-/// Returns the page in `dir`. It is regenerated, unless it exists and is only to be opened.
+/// Returns the page in `dir`. It is regenerated, unless it is only to be opened, or is that of a search or a campaign.
 fn existing_or_regenerated(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
     let mut pages = ["report.html", "index.html"].into_iter().map(|name| dir.join(name));
-    if let Some(page) = pages.find(|page| open && page.is_file()) {
+    if let Some(page) = pages.find(|page| (open || page.ends_with("index.html")) && page.is_file()) {
         answer!("{}", page.display());
         return Ok(page);
     }
+    if let Ok(summary) = CampaignSummary::load_within(dir, campaign::SUMMARY_FILE) {
+        campaign::write(dir, &summary).with_context(|| format!("cannot write the page in {}", dir.display()))?;
+        answer!("{}", dir.join("index.html").display());
+        return Ok(dir.join("index.html"));
+    }
+
     let written = tribunal_reports::rebuild_annotated(dir, tribunal_runner::report::annotate);
     for name in written.with_context(|| format!("cannot regenerate the report in {}", dir.display()))? {
         answer!("{}", dir.join(name).display());

@@ -10,10 +10,12 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use itertools::Itertools as _;
+use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Record as _, Report};
-use tribunal_reports::campaign::SUMMARY_FILE;
-use tribunal_reports::shell_word;
+use tribunal_reports::{plural, shell_word};
 use tribunal_runner::RunConfig;
+use tribunal_runner::campaigns::Regression;
+use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::{self, program};
 use tribunal_runner::record::PLAN_FILE;
 use tribunal_runner::settings::secrets::redact_argument;
@@ -25,7 +27,7 @@ use super::{output, results};
 /// The flags of `tribunal rerun` and `tribunal shrink` that choose a run.
 #[derive(Clone, Debug, Args)]
 pub struct RunChoice {
-    /// Run directory [default: the newest run]
+    /// Directory of a run, a search or a campaign [default: the newest]
     dir: Option<PathBuf>,
     /// Allow starting the programs that the run names, such as those of a system file
     #[arg(long)]
@@ -36,6 +38,9 @@ pub struct RunChoice {
     /// Directory that holds the runs [default: runs; `rerun DIR` writes next to DIR]
     #[arg(long, value_name = "DIR")]
     runs_dir: Option<PathBuf>,
+    /// Open the report in your browser
+    #[arg(long)]
+    pub(super) open: bool,
 }
 
 impl RunChoice {
@@ -44,21 +49,34 @@ impl RunChoice {
         self.runs_dir.as_deref().unwrap_or(Path::new("runs"))
     }
 
-    /// Returns the directory of the chosen run.
-    pub fn dir(&self) -> anyhow::Result<PathBuf> {
+    /// Returns the chosen run, or a run for each failure of the chosen search or campaign. There is at least one.
+    fn dirs(&self) -> anyhow::Result<Vec<PathBuf>> {
         if let Some(dir) = &self.dir {
-            return Ok(dir.clone());
+            return results::failing_runs(dir);
         }
         let dir = self.runs_dir().join(results::newest(self.runs_dir())?.path);
         status!("using the newest run, {}", dir.display());
-        Ok(dir)
+        results::failing_runs(&dir)
     }
 
-    /// Returns the settings that repeat the run on real processes in `dir`.
+    /// Returns the first of [`RunChoice::dirs`], and names the others.
+    pub fn dir(&self) -> anyhow::Result<PathBuf> {
+        let mut dirs = self.dirs()?;
+        let first = dirs.remove(0);
+        if !dirs.is_empty() {
+            status!("using the first of {} failures; the next ones are in:", dirs.len() + 1);
+            for dir in dirs.iter().take(OTHER_FAILURES_SHOWN) {
+                status!("  {}", dir.display());
+            }
+        }
+        Ok(first)
+    }
+
+    /// Returns the settings that repeat the run in `dir`.
     pub fn settings(&self, dir: &Path) -> anyhow::Result<RunConfig> {
         let mut command = RerunCommand::load(dir, dir, None)?;
         ensure!(
-            command.kind == RunKind::Processes,
+            matches!(command.kind, RunKind::Processes | RunKind::Simulation),
             "`{} run` did not make it",
             program()
         );
@@ -79,6 +97,9 @@ pub struct RerunArgs {
     /// Repeat the run this many times; only runs on real processes vary
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
     repeat: Option<u32>,
+    /// Measure how often the failure recurs, and add it to this campaign file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dry_run", "flags", "open"])]
+    save: Option<PathBuf>,
     /// Print the command that repeats the run, but do not run it
     #[arg(long)]
     dry_run: bool,
@@ -96,7 +117,7 @@ enum RunKind {
     Processes,
     /// The recorded `tribunal maelstrom test`.
     Maelstrom,
-    /// The recorded `tribunal check`, `explore` or `quorum`.
+    /// The recorded `tribunal check`, `explore`, `quorum` or `simulate`.
     Recorded,
 }
 
@@ -109,16 +130,21 @@ struct RerunCommand {
     untrusted: Vec<String>,
 }
 
+/// Number of runs with which `--save` measures the rate of a failure, unless `--repeat` sets it.
+const MEASURING_RUNS: u32 = 5;
+
+const OTHER_FAILURES_SHOWN: usize = 10;
+
 /// The file that marks the directory of a finding whose crash state can be started again.
 const CRASH_STATE_FILE: &str = "crash-state.json";
 
 /// The commands that are repeated as they were recorded.
-const RECORDED: [&str; 3] = ["check", "explore", "quorum"];
+const RECORDED: [&str; 4] = ["check", "explore", "quorum", "simulate"];
 
 /// Their flags that neither start a program nor write a file.
 const HARMLESS: &str = "spec initial consistency mapping layer nodes terms entries no-pre-vote defect steps seed seeds recall \
     system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
-    election-timeout";
+    election-timeout old-copies slow-links";
 
 impl RerunCommand {
     /// Reads the recipe of the run in `dir`. The command refers to it as `path`. A killed run has no report.
@@ -160,10 +186,7 @@ impl RerunCommand {
             return recipe(RunKind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
         }
         let Some(command) = recorded else {
-            match dir.join(SUMMARY_FILE).exists() {
-                true => bail!("it holds a campaign; pass one of the directories in {path}/runs"),
-                false => bail!("it is not a run directory; `{} list runs` shows yours", program()),
-            }
+            bail!("it is not a run directory; `{} list runs` shows yours", program());
         };
         let words = shlex::split(command).unwrap_or_default();
         let words = starting_at(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
@@ -214,6 +237,10 @@ impl RerunCommand {
         if self.kind != RunKind::Simulation && runs_dir != Path::new("runs") {
             flags.push(format!("--runs-dir={}", runs_dir.display()));
         }
+        match self.kind {
+            RunKind::Simulation if args.run.open => say!("warning: --open has no effect: a replay writes no report"),
+            _ => flags.extend(args.run.open.then(|| "--open".to_owned())),
+        }
         flags.extend(output::flags().into_iter().chain(args.flags.iter().cloned()));
         let end = self
             .words
@@ -241,6 +268,10 @@ impl RerunCommand {
 
 /// Runs `tribunal rerun`.
 pub fn run(args: &RerunArgs) -> Exit {
+    if let Some(campaign) = &args.save {
+        return save(args, campaign).map_err(usage);
+    }
+
     let dir = args.run.dir().map_err(usage)?;
     let prepared = prepare(args, &dir).with_context(|| format!("cannot repeat {}", dir.display()));
     let (words, working_directory) = prepared.map_err(usage)?;
@@ -258,6 +289,46 @@ pub fn run(args: &RerunArgs) -> Exit {
     status!("running: {line}");
     let error = command.args(words).env(program::VARIABLE, program()).exec();
     Err(anyhow!(error).context("cannot start the run").into())
+}
+
+/// Adds each of the chosen failures to a campaign file.
+fn save(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
+    let file = shell_word(&campaign.to_string_lossy());
+    for mut dir in args.run.dirs()? {
+        // A fixed store writes other files, so the whole crash test is kept in place of one state.
+        if dir.join(CRASH_STATE_FILE).exists() {
+            dir.push("../..");
+        }
+
+        let context = || format!("cannot save {}", dir.display());
+        let settings = args.run.settings(&dir).with_context(context)?;
+        let mut regression = Regression::new(&dir, &settings, campaign).with_context(context)?;
+        let name = regression.name().to_owned();
+        if regression.is_saved()? {
+            answer!("{file} already has {name}");
+            continue;
+        }
+
+        let measured = regression.measure(args.repeat.unwrap_or(MEASURING_RUNS), &mut super::run::Terminal);
+        let Some(rate) = measured.with_context(context)? else {
+            return Ok(exit_code(RunOutcome::Interrupted));
+        };
+        regression.save(rate)?;
+
+        if rate.failed == 0 {
+            say!(
+                "warning: {name} did not recur, so its test may miss it; unless it is already fixed, remove the table and raise --repeat"
+            );
+        }
+        let repetitions = plural(rate.repetitions().into(), "run");
+        answer!(
+            "added {name} to {file} with {repetitions}; it recurred in {} of {}",
+            rate.failed,
+            rate.runs
+        );
+    }
+    answer!("next, run: {} campaign {file}", program());
+    Ok(0)
 }
 
 /// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.

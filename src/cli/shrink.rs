@@ -1,12 +1,13 @@
 //! `tribunal shrink`: shrinks a failing run until it is small enough to read.
 
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Fault, SimulatedPlan, Step};
+use tribunal_history::{Fault, Manifest, Record as _, Report, SimulatedPlan, Step};
 
 use super::exit::{Exit, usage};
 use super::run::Terminal;
@@ -28,6 +29,16 @@ pub struct ShrinkArgs {
     budget: Option<Duration>,
 }
 
+impl ShrinkArgs {
+    fn print_closing_lines(&self, dir: &Path, repeat: &str, verdict: &str) {
+        let page = dir.join("report.html");
+        if self.run.open {
+            results::open(&page);
+        }
+        terminal::closing(&format!("report: {}\nrepeat: {repeat}\n{verdict}", page.display()));
+    }
+}
+
 /// Default time limits for simulated runs and for runs on processes.
 const BUDGETS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(15 * 60)];
 
@@ -43,6 +54,20 @@ pub fn run(args: ShrinkArgs) -> Exit {
     if !processes::is_process_run(&dir) {
         return Ok(shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?)?);
     }
+    if Manifest::load_within(&dir, "run.json")?
+        .config
+        .contains_key("crash-test")
+    {
+        let report = Report::load_within(&dir, "report.json").map_err(usage)?;
+        answer!("nothing to shrink: a crash test has already reduced each finding to its simplest state");
+        args.print_closing_lines(
+            &dir,
+            &rerun::command(&dir, &report),
+            &format!("{}  {}", tribunal_reports::verdict(&report), report.verdict.headline),
+        );
+        return Ok(0);
+    }
+
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let settings = args.run.settings(&dir).map_err(rejected)?;
     let shrunk = processes::shrink_with(&dir, &settings, budget, &mut Terminal);
@@ -70,14 +95,15 @@ pub fn run(args: ShrinkArgs) -> Exit {
     }
     if shrunk.steps.is_empty() && shrunk.triggers.is_empty() {
         answer!("{NEEDS_NO_FAULTS}");
+    } else if shrunk.ran_out_of_time() {
+        answer!("the budget ran out, so some of these faults may be unnecessary; raise --budget to go on");
     } else {
-        let tries = processes::TRIES;
-        answer!("removing any one of these faults gave {tries} passes in a row, unless the budget ran out first");
+        answer!(
+            "removing any one of these faults gave {} passes in a row",
+            processes::TRIES
+        );
     }
-    let (dir, repeat) = (dir.display(), shrunk.command());
-    terminal::closing(&format!(
-        "report: {dir}/report.html\nrepeat: {repeat}\nFAIL  {headline}"
-    ));
+    args.print_closing_lines(dir, shrunk.command(), &format!("FAIL  {headline}"));
     Ok(0)
 }
 
@@ -139,11 +165,11 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
         answer!("{NEEDS_NO_FAULTS}");
     }
     results::update_index(args.run.runs_dir());
-    let (repeat, headline) = (rerun::command(&dir, &report), &report.verdict.headline);
-    terminal::closing(&format!(
-        "report: {}/report.html\nrepeat: {repeat}\nFAIL  {headline}",
-        dir.display()
-    ));
+    args.print_closing_lines(
+        &dir,
+        &rerun::command(&dir, &report),
+        &format!("FAIL  {}", report.verdict.headline),
+    );
     Ok(0)
 }
 

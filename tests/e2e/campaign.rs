@@ -204,7 +204,11 @@ fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
         ("[[runs]]\nworkload = \"regster\"\n", "c.toml:2:12: "),
         ("[[runs]]\nnodes = [3, 50]\n", "c.toml:2:13: "),
         ("[[runs]]\nnods = 3\n", "c.toml:2:1: "),
-        ("[[runs]]\nseed = 3\n", "c.toml:2:1: the campaign chooses the seeds"),
+        (
+            "[[runs]]\nseed = 3\nseeds = 2\n",
+            "c.toml:3:9: this table has a fixed `seed`",
+        ),
+        ("[[runs]]\nrepeat = 3\n", "c.toml:2:10: `repeat` needs a fixed `seed`"),
         (
             "[[runs]]\nruns-dir = \"x\"\n",
             "c.toml:2:1: runs-dir cannot be set in a campaign file",

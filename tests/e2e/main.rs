@@ -18,6 +18,7 @@ mod compose;
 mod composed_faults;
 mod crash;
 mod custom_faults;
+mod declared;
 mod extensions;
 mod harness_errors;
 mod images;

@@ -133,6 +133,16 @@ fn a_partition_names_the_unix_sockets_that_lead_around_it() {
         summary.contains("could still pass through the Unix socket") && summary.contains("n2.sock"),
         "{summary}"
     );
+
+    // A socket that is in use makes the partition unverified.
+    let connect = "peer = socket.socket(socket.AF_UNIX)\nwhile peer.connect_ex('n2.used'): os.sched_yield()\nrunpy.";
+    let node = SOCKET_NODE.replace(".sock\"", ".used\"").replace("runpy.", connect);
+    fs::write(directory.path().join("node.py"), node).expect("written");
+    let (code, text) = tribunal(directory.path(), run);
+    assert!(
+        code == 3 && text.contains("connected to n2 through the Unix socket"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -16,8 +16,8 @@ const FALL_BEHIND: &str = r#"
     sequence.fall-behind.steps = [{ fault = "kill", target = "follower", for = "2s" }]
 "#;
 
-/// Returns a directory with the store, whose system file begins with `more`, or `None` if the machine cannot run it.
-pub(crate) fn copy_store(more: &str) -> Option<TempDir> {
+/// Returns the quoted path of Python, or `None` if the machine has no recent one.
+pub(crate) fn python() -> Option<String> {
     // The wrapper of a version manager would take more CPU time than the store, so look up the interpreter behind it.
     let script = "import sys; assert sys.version_info >= (3, 10); print(sys.executable)";
     let output = Command::new("python3").args(["-c", script]).output();
@@ -25,8 +25,12 @@ pub(crate) fn copy_store(more: &str) -> Option<TempDir> {
         skip("the reference store needs Python 3.10 or later");
         return None;
     };
-    let python = format!("'{}'", String::from_utf8_lossy(&output.stdout).trim());
+    Some(format!("'{}'", String::from_utf8_lossy(&output.stdout).trim()))
+}
 
+/// Returns a directory with the store, whose system file begins with `more`, or `None` if the machine cannot run it.
+pub(crate) fn copy_store(more: &str) -> Option<TempDir> {
+    let python = python()?;
     let dir = tempfile::tempdir().expect("a directory");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/reference_store");
     for entry in fs::read_dir(source).expect("the store's directory") {

@@ -55,7 +55,7 @@ fn store_that_must_keep_a_node_running_gets_no_restart_of_all() {
 }
 
 #[test]
-fn search_finds_a_planted_bug() {
+fn failure_of_a_search_becomes_a_regression_test() {
     let Some(dir) = copy_store("") else { return };
     // With both bugs, an isolated leader keeps serving reads and writes.
     let search = "search --system store.toml:bug=no-quorum+local-reads --nemesis isolate --workload register \
@@ -65,6 +65,13 @@ fn search_finds_a_planted_bug() {
     let summary = CampaignSummary::load(&dir.path().join("found/summary.json")).expect("a summary");
     let mut failures = summary.failures.iter();
     assert!(failures.any(|failure| failure.id.starts_with("linearizable/")), "{out}");
+    assert_eq!(tribunal(dir.path(), 0, "report found"), "found/index.html\n");
+
+    let save = "rerun found --trust --save regressions.toml --repeat 2";
+    tribunal(dir.path(), 0, save);
+    assert!(tribunal(dir.path(), 0, save).contains("already has"));
+    tribunal(dir.path(), 1, "campaign regressions.toml --jobs 2");
+    tribunal(dir.path(), 0, "campaign regressions.toml --jobs 2 --system store.toml");
 }
 
 #[test]

@@ -226,18 +226,19 @@ pub async fn liveness<E: Env, C: Client, R: Recorder>(
 /// Returns the property that every node completes a write and a read within `bound` after the heal.
 /// Inconclusive rather than violated if Tribunal itself was stalled for a large part of that time.
 pub fn progress_property(nodes: &[NodeProgress], bound: Duration) -> Property {
-    let late: Vec<String> = nodes
-        .iter()
-        .filter_map(|progress| {
-            let missing = match (progress.write_after, progress.read_after) {
-                (Some(_), Some(_)) => return None,
-                (Some(_), None) => "a read",
-                (None, Some(_)) => "a write",
-                (None, None) => "a write or a read",
-            };
-            Some(format!("{} did not complete {missing}", progress.node))
-        })
-        .collect();
+    let gaps = [
+        ("a write or a read", (false, false)),
+        ("a write", (false, true)),
+        ("a read", (true, false)),
+    ];
+    let late = Vec::from_iter(gaps.into_iter().filter_map(|(missing, completed)| {
+        let late = nodes
+            .iter()
+            .filter(|node| (node.write_after.is_some(), node.read_after.is_some()) == completed);
+        let late = BTreeSet::from_iter(late.map(|progress| progress.node));
+        (!late.is_empty()).then(|| format!("{} did not complete {missing}", tribunal_history::text::listed(late)))
+    }));
+
     let stall = nodes.iter().map(|progress| progress.stall).max().unwrap_or_default();
     let slowest = nodes
         .iter()

@@ -86,6 +86,11 @@ const GAP_WIDTH: f64 = 78.0;
 impl BrokenAxis {
     /// Creates an axis from `left` to `right` that shows all these intervals; the end of an interval may be unknown.
     pub fn new(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
+        Self::keeping(0, intervals, left, right)
+    }
+
+    /// Like [`BrokenAxis::new`], but an interval of up to `length_ns` has no gap.
+    pub(crate) fn keeping(length_ns: u64, intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
         assert!(right > left, "an axis from {left} to {right}");
         let mut points = sorted_times(intervals);
         let from = points.first().copied().unwrap_or(0);
@@ -96,7 +101,7 @@ impl BrokenAxis {
                 from.saturating_sub(500_000).saturating_add(1_000_000),
             ];
         }
-        let short = short_operation(intervals, &points);
+        let short = short_operation(intervals, &points).max(length_ns.div_ceil(WAIT_MAX));
         let spans: Vec<(u64, u64, bool)> = points
             .windows(2)
             .map(|pair| {

@@ -155,7 +155,11 @@ fn draw(
             )
         })
         .collect();
-    let axis = BrokenAxis::new(&intervals, layout.left + 12.0, layout.end - 38.0);
+
+    // An operation at fault is never shortened, since its waiting is often the story.
+    let guilty = finding.culprits().into_iter().filter_map(|index| intervals.get(index));
+    let guilty_ns = guilty.filter_map(|(from, to)| Some((*to)? - from)).max().unwrap_or(0);
+    let axis = BrokenAxis::keeping(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
     let mut drawing = Drawing {
         canvas: Canvas::new(name, width),
         layout,

@@ -44,7 +44,14 @@ pub fn write_with_warnings(dir: &Path, summary: &CampaignSummary, warnings: &[St
 
 /// Like [`write()`], with notes for the page and the Markdown summary.
 pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) -> io::Result<()> {
-    replace(&dir.join("index.html"), page::with_notes(summary, notes).as_bytes())?;
+    // A directory that the user has named with `--out` is in no list.
+    let is_listed = dir
+        .file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with(&summary.started));
+    replace(
+        &dir.join("index.html"),
+        page::with_notes(summary, notes, is_listed).as_bytes(),
+    )?;
     replace(&dir.join("summary.md"), markdown::with_notes(summary, notes).as_bytes())?;
     replace(
         &dir.join("junit.xml"),

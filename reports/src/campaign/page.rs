@@ -21,13 +21,17 @@ const FAILURES_MAX: usize = 200;
 
 /// Returns the page of a campaign.
 pub fn page(summary: &CampaignSummary) -> String {
-    with_notes(summary, &Notes::default())
+    with_notes(summary, &Notes::default(), false)
 }
 
-pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
+/// A page that `is_listed` links to the list of runs.
+pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
     let groups = STATUSES.into_iter().filter_map(|status| group(status, summary, notes));
     let facts = [
-        ("Campaign", Some(format!("{} · {}", summary.name, extent(summary)))),
+        match notes.is_search {
+            true => ("Search", Some(extent(summary).replace("seed block", "seed"))),
+            false => ("Campaign", Some(format!("{} · {}", summary.name, extent(summary)))),
+        },
         (
             "Settings",
             summary
@@ -41,16 +45,17 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
     ];
     let facts = facts.map(|(name, text)| Some(context! { name, text => visible(&text?) }));
     let mut cases: Vec<&CaseSummary> = summary.cases.iter().collect();
-    cases.sort_by_key(|case| (case.failing == 0, verdict(case, summary).1 == "pass"));
+    cases.sort_by_key(|case| (case.runs == 0, case.failing == 0, verdict(case, summary).1 == "pass"));
     let page = context! {
         name => visible(&summary.name),
         tone => tone(summary.outcome),
         outcome => words::run_outcome(summary.outcome),
         headline => visible(&summary.headline),
         facts => TemplateValue::from_iter(facts.into_iter().flatten()),
-        problems => TemplateValue::from_iter(summary.problems.iter().map(|problem| visible(problem))),
+        problems => lines(&summary.problems),
         warnings => lines(&notes.warnings),
         is_search => notes.is_search,
+        is_listed,
         grid => grid(notes),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
             context! { heading => visible(heading), lines => lines(text) }
@@ -78,8 +83,13 @@ fn grid(notes: &Notes) -> TemplateValue {
     }
 }
 
+/// Splits each line at its backticks, if they come in pairs. Every second part is code.
 fn lines(lines: &[String]) -> TemplateValue {
-    lines.iter().map(|line| visible(line)).collect()
+    let parts = |line: &String| match line.matches('`').count() % 2 {
+        0 => line.split('`').map(visible).collect(),
+        _ => vec![visible(line)],
+    };
+    lines.iter().map(parts).collect()
 }
 
 /// Returns the failures with a status, if there are any.
@@ -128,7 +138,7 @@ fn case(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> Templat
         runs => runs(case),
         failing => words::grouped(case.failing),
         ok => words::grouped(case.ok),
-        took => words::duration(case.took_ms.saturating_mul(1_000_000)),
+        took => if case.runs == 0 { "–".to_owned() } else { words::duration(case.took_ms.saturating_mul(1_000_000)) },
         not_holding => visible(&super::markdown::not_holding(&case.properties)),
         link => examples.find_map(|run| link(run).filter(|_| run.case == case.name)),
     }

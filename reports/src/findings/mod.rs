@@ -95,6 +95,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let data = context! {
         sentence => TemplateValue::from_iter(prose::lead_parts(finding).into_iter().map(clean)),
         context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
+        excerpts => TemplateValue::from_iter(crate::outage::split_context(finding).1.into_iter().map(excerpt)),
         figure => figure.flatten().map(|figure| context! {
             html => TemplateValue::from_safe_string(figure.html),
             caption => clean(&figure.caption),
@@ -123,6 +124,10 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         guilty: culprits.map(|operation| operation.invoked).collect(),
         keys: Vec::from_iter(keys.chain(finding.key.clone()).collect::<BTreeSet<_>>()),
     }
+}
+
+fn excerpt((heading, text): (&str, &str)) -> TemplateValue {
+    context! { heading => clean(heading), text => Vec::from_iter(text.lines().map(clean)).join("\n") }
 }
 
 /// A picture with its caption.

@@ -79,7 +79,7 @@ pub(super) fn context(finding: &Finding, report: &Report) -> String {
     let culprits = finding.culprits();
     let term = |operation: &DrawnOperation| operation.term.map(|term| term.0).filter(|term| *term > 0);
     let Some(culprit) = culprits.first().map(|index| &finding.operations[*index]) else {
-        return finding.context.clone();
+        return crate::outage::split_context(finding).0.to_owned();
     };
     let in_term = |operation: &DrawnOperation| {
         let term = term(operation).filter(|_| operation.node != NodeId::UNKNOWN)?;
@@ -108,7 +108,9 @@ pub(super) fn context(finding: &Finding, report: &Report) -> String {
         (None, Some(served)) if term(culprit).is_some_and(is_newer) => format!(" {served}, which was already over."),
         _ => String::new(),
     };
-    format!("{}{responses}", finding.context).trim_start().to_owned()
+    format!("{}{responses}", crate::outage::split_context(finding).0)
+        .trim_start()
+        .to_owned()
 }
 
 /// Explains the marks in the timeline of the operations.
@@ -118,6 +120,9 @@ pub(super) fn legend(finding: &Finding) -> String {
         _ => "The numbers show the longest legal order. The red operation (✗) cannot follow it.",
     }
     .to_owned();
+    if !finding.longest_legal.is_empty() && finding.minimised.to < finding.minimised.from {
+        legend += " The states count only the operations that are shown.";
+    }
     if finding.operations.iter().any(|one| one.ending == Ending::Info) {
         legend += " A dashed operation is indeterminate: it may or may not have taken effect.";
     }

@@ -187,6 +187,12 @@ fn weight(line: &str) -> f64 {
     }
 }
 
+/// Returns the lines of a node's log in a run directory, or none if it cannot be read.
+pub fn node_log(dir: &Path, node: NodeId) -> impl Iterator<Item = LogLine> + use<> {
+    let log = open(dir, &format!("nodes/{node}/log{STAMPED_SUFFIX}"));
+    log.into_iter().flat_map(|(node, reader)| lines(node, reader))
+}
+
 /// Opens the file `name` if it is the stamped log of a node.
 fn open(dir: &Path, name: &str) -> Option<(NodeId, BufReader<File>)> {
     let node = log::node_of(name.strip_suffix(STAMPED_SUFFIX)?)?;

@@ -209,17 +209,24 @@ fn annotations(run: &RunData<'_>, annotate: Annotate) -> Vec<Annotation> {
     annotations.resize_with(run.operations.len(), Annotation::default);
     // In reverse, so that the states of the first finding overwrite those of the others.
     for finding in run.report.findings.iter().take(run.findings.len()).rev() {
+        // A reduced history lacks operations, so its states can differ from those of the whole run.
+        let is_reduced = finding.minimised.to < finding.minimised.from;
+        let scope = if is_reduced {
+            " (counting only the finding's operations)"
+        } else {
+            ""
+        };
         let mut state = brief_state(&finding.state_before);
         for step in &finding.longest_legal {
             let after = brief_state(&step.state);
             if let Some(index) = finding.operations.get(step.operation).and_then(|one| run.find(one)) {
-                annotations[index].states = Some([state, after.clone()]);
+                annotations[index].states = Some([state + scope, after.clone()]);
             }
             state = after;
         }
         for blocked in finding.blocked.iter().filter(|_| has_states(finding)) {
             if let Some(index) = finding.operations.get(blocked.operation).and_then(|one| run.find(one)) {
-                annotations[index].states = Some([state.clone(), format!("not possible: {}", blocked.why)]);
+                annotations[index].states = Some([state.clone() + scope, format!("not possible: {}", blocked.why)]);
             }
         }
     }

@@ -67,6 +67,8 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
             details => TemplateValue::from_safe_string(encoded.details),
         }),
         checks => checks(report),
+        // The timeline of a crash test that found nothing is only that of one short recording.
+        opens_on_checks => report.findings.is_empty() && report.properties.iter().any(|one| one.id == "crash-recovery"),
         operations => TemplateValue::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
         faults => TemplateValue::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
         faults_more => more(report.faults.len(), ROWS_MAX, "fault"),

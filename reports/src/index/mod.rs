@@ -48,7 +48,7 @@ pub struct Entry {
     pub headline: String,
     /// The system under test.
     pub system: String,
-    /// The workload, or `campaign`.
+    /// The workload, `campaign` or `search`.
     pub workload: String,
     /// True for a campaign.
     pub is_campaign: bool,
@@ -84,15 +84,18 @@ impl Entry {
             let mut systems: Vec<&str> = summary.cases.iter().map(|case| case.system.as_str()).collect();
             systems.sort_unstable();
             systems.dedup();
+            systems.retain(|system| !system.is_empty());
+
+            let is_search = dir.join("search.jsonl").exists();
             return Some(Self {
                 path,
                 verdict: words::run_outcome(summary.outcome).to_owned(),
                 headline: text(&summary.headline),
                 system: text(&systems.join(", ")),
-                workload: "campaign".to_owned(),
+                workload: if is_search { "search" } else { "campaign" }.to_owned(),
                 is_campaign,
                 finished,
-                seed: None,
+                seed: is_search.then_some(summary.block),
                 faults: String::new(),
             });
         }

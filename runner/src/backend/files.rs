@@ -10,6 +10,7 @@ use tribunal_history::file::replace;
 use tribunal_history::jsonl::{self, ReadError, Reader};
 use tribunal_history::report::{FunctionCounts, RunOutcome};
 use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_world_process::cluster::stack_trace;
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::Test;
@@ -144,6 +145,9 @@ pub(crate) fn end(
     }
     write_panics(dir, seen)?;
     test.backend.driver().attach(spec, dir.path(), &report, seen)?;
+    if !spec.system.has_virtual_time {
+        tribunal_reports::outage::add_findings(&mut report, &events, dir.path(), stack_trace);
+    }
     write_report(&mut report, dir, &events, &[])?;
     Ok(report)
 }

@@ -15,6 +15,7 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
 use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
+use tribunal_reports::outage::is_outage;
 
 use super::plan::plain;
 use crate::checks::evidence::ACKNOWLEDGED;
@@ -41,12 +42,18 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         }
     };
     let faults = plain(nemesis);
-    let mut findings: Vec<&Finding> = report.findings.iter().collect();
+
+    // The ID of a crash or an outage comes from its property.
+    let mut findings = report
+        .findings
+        .iter()
+        .filter(|finding| !is_outage(finding))
+        .collect_vec();
     findings.sort_by_key(|finding| match finding.class {
         AnomalyClass::BrokenPromise => (false, finding.time_ns),
         _ => (true, 0),
     });
-    for finding in findings {
+    for finding in &findings {
         let class = report
             .properties
             .iter()
@@ -61,7 +68,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         );
     }
     for property in report.properties.iter().filter(|property| is_failure(property)) {
-        if report.findings.iter().any(|finding| finding.property == property.id) {
+        if findings.iter().any(|finding| finding.property == property.id) {
             continue;
         }
         let class = match property.verdict {

@@ -32,6 +32,14 @@ pub fn contains(plan: &CampaignPlan, (case, seed): Planned) -> bool {
     })
 }
 
+/// Returns the seed of a case that fixes it. The planned seeds of such a case only number its repetitions.
+#[doc(hidden)]
+pub fn fixed_seed(case: &CampaignCase) -> Option<u64> {
+    case.flags
+        .iter()
+        .find_map(|flag| flag.strip_prefix("--seed=")?.parse().ok())
+}
+
 /// Returns the first seed of a case in a block. Blocks have no seed in common.
 fn first_seed(block: u64, case: &CampaignCase) -> u64 {
     (block - 1) * case.seeds + 1

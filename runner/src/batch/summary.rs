@@ -177,7 +177,7 @@ impl<'p> Tally<'p> {
         if seen.examples.iter().filter(|example| example.case == *case).count() < EXAMPLES_MAX {
             seen.examples.push(FailingRun {
                 case: case.clone(),
-                seed: run.seed,
+                seed: super::plan::fixed_seed(&self.plan.cases[run.case]).unwrap_or(run.seed),
                 sentence: failure.sentence.clone(),
                 command: run.command.clone(),
                 dir: run.dir.clone(),

@@ -293,7 +293,7 @@ impl CoverageAccount<'_> {
         let tested = Assessment::unrefuted(
             if outside.is_none() { writes } else { 0 },
             |writes| format!("a kill and a read followed {}", writes.of("acknowledged write")),
-            format!("durability was not tested: {why}"),
+            format!("power failures were not tested: {why}"),
         );
         Some(BuiltIn::PowerFailure.property(tested.required_if(is_requested && !is_only_doubted)))
     }

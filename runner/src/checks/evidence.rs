@@ -37,7 +37,9 @@ fn assess(proof: &Proof) -> Assessment {
     }
     // What a node did wrong comes first, then how many writes are affected.
     let mut parts = against.clone();
-    let all = plural(*acknowledged, "acknowledged write");
+
+    // A rejected compare-and-set also goes through the log, so these are more than the writes that other checks count.
+    let all = plural(*acknowledged, "logged request");
     parts.push(match acknowledged - proved {
         0 => format!("{all}, each durable on a majority when it was acknowledged"),
         missing => format!("{} of {all} could not be shown to be durable", grouped(missing)),
@@ -290,7 +292,7 @@ mod tests {
         let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(633, 633)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(
-            detail.starts_with("1,223 of 1,856 acknowledged writes could not be shown"),
+            detail.starts_with("1,223 of 1,856 logged requests could not be shown"),
             "{detail}"
         );
         let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_855)));
@@ -298,10 +300,7 @@ mod tests {
         assert!(detail.contains("; 1 no longer on a majority"), "{detail}");
         let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_856)));
         assert_eq!(verdict, Outcome::Pass);
-        assert!(
-            detail.starts_with("1,856 acknowledged writes, each durable"),
-            "{detail}"
-        );
+        assert!(detail.starts_with("1,856 logged requests, each durable"), "{detail}");
     }
 
     #[test]

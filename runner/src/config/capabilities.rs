@@ -332,7 +332,7 @@ impl DiskModel {
     pub fn description(self) -> &'static str {
         match self {
             Self::Real | Self::Unused => {
-                "real: unsynced writes survive SIGKILL in the page cache, so durability was not tested"
+                "real: unsynced writes survive SIGKILL in the page cache, so power failures were not tested"
             }
             Self::Volatile => "volatile: a kill loses unsynced writes",
             Self::VolatileFileSystem => {

@@ -11,11 +11,11 @@ use tribunal_reports::campaign as pages;
 use tribunal_runner::campaigns::folder::FolderError;
 use tribunal_runner::campaigns::summary::{Comparison, today};
 use tribunal_runner::campaigns::{Earlier, Results, Reuse};
-use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::run_dir::RunDir;
 use tribunal_runner::settings::CoverageFlags;
 
 use crate::cli::exit::{Exit, Fatal, usage};
+use crate::cli::results::VerdictArgs;
 use crate::cli::{output, terminal};
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
@@ -45,14 +45,8 @@ pub struct ResultArgs {
     /// Exit 0 if all failures are known from the baseline
     #[arg(long, requires = "baseline")]
     only_new: bool,
-    /// Outcomes that cause a non-zero exit code
-    #[arg(
-        long,
-        value_delimiter = ',',
-        default_value = "violation,harness,coverage,inconclusive",
-        value_name = "OUTCOMES"
-    )]
-    fail_on: Vec<FailOn>,
+    #[command(flatten)]
+    verdict: VerdictArgs,
     /// Print the summary as one JSON object
     #[arg(long)]
     json: bool,
@@ -159,10 +153,7 @@ impl FinishArgs {
             baseline,
             only_new: self.results.only_new,
             today: &today(),
-            policy: &ExitPolicy {
-                fail_on: self.results.fail_on.iter().copied().collect(),
-                expect_fail: false,
-            },
+            policy: &self.results.verdict.policy(false),
         };
         let (summary, notes) = results.summarize_with_notes(&comparison, is_interrupted)?;
         for warning in results.warnings(&summary) {
@@ -175,6 +166,9 @@ impl FinishArgs {
         if self.results.out.is_none() {
             crate::cli::results::update_index(&self.runs_dir);
         }
+        self.results
+            .verdict
+            .open_if_requested(&results.path().join("index.html"));
         if self.results.json {
             output::record(&summary);
         } else {

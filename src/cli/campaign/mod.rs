@@ -12,6 +12,7 @@ pub(super) use finish::FinishArgs;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::{plural, shell_word, visible};
+use tribunal_runner::campaigns::cases::fixed_seed;
 use tribunal_runner::campaigns::{Campaign, Earlier, Reuse, folder};
 use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
@@ -27,6 +28,9 @@ use super::{ignored, interrupt};
 pub struct CampaignArgs {
     /// Campaign file, such as campaigns/nightly.toml
     file: PathBuf,
+    /// Test this system instead, for example a version with a fix
+    #[arg(long, value_name = "SYSTEM")]
+    system: Option<String>,
     /// Selects a set of seeds; pass your CI build number to get new ones. All shards need the same block
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=folder::BLOCKS_MAX))]
     block: u64,
@@ -64,7 +68,9 @@ fn reuse(shard: Option<Shard>) -> Reuse {
 
 /// Runs `tribunal campaign`.
 pub fn run(args: CampaignArgs) -> Exit {
-    let mut campaign = Campaign::load(&args.file, args.block, args.shard.unwrap_or(Shard::WHOLE)).map_err(usage)?;
+    let shard = args.shard.unwrap_or(Shard::WHOLE);
+    let mut campaign =
+        Campaign::load_with_system(&args.file, args.block, shard, args.system.as_deref()).map_err(usage)?;
     ignored::warn(campaign.ignored_settings());
     campaign.jobs = args.jobs.map_or(campaign.jobs, usize::from);
     campaign.budget = args.budget.or(campaign.budget);
@@ -102,8 +108,9 @@ pub fn run(args: CampaignArgs) -> Exit {
     let counts = campaign.run(&mut results, &interrupted, &|run, counts| {
         if !matches!(run.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage) {
             failing.fetch_add(1, Ordering::SeqCst);
-            let (case, headline) = (&plan.cases[run.case].name, visible(&run.headline));
-            shown.failing(&format!("{case}, seed {}: {headline}", run.seed));
+            let case = &plan.cases[run.case];
+            let seed = fixed_seed(case).unwrap_or(run.seed);
+            shown.failing(&format!("{}, seed {seed}: {}", case.name, visible(&run.headline)));
         }
         let text = format!("{} failing", failing.load(Ordering::SeqCst));
         shown.counts(began.elapsed(), counts.finished + counts.skipped, &text);
@@ -126,7 +133,7 @@ pub fn run(args: CampaignArgs) -> Exit {
 fn list(plan: &CampaignPlan) {
     for case in &plan.cases {
         let flags: Vec<String> = case.flags.iter().map(|flag| shell_word(flag)).collect();
-        let seeds = plural(case.seeds, "seed");
+        let seeds = plural(case.seeds, fixed_seed(case).map_or("seed", |_| "run"));
         answer!("{}  {seeds}: {} run {}", case.name, program(), flags.join(" "));
     }
 }

@@ -59,6 +59,7 @@ pub(super) fn check(
     let events = (loaded.events.as_slice(), HistoryCounts::of(&loaded.events));
     let (report, dir) = again::write_with(&args.runs_dir, &source, events, results, extras, policy)?;
     drop(watched);
+    args.verdict.open_if_requested(&dir.join("report.html"));
     results::print(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }

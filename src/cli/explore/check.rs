@@ -26,10 +26,10 @@ pub struct CheckArgs {
     #[command(flatten)]
     bounds: Bounds,
     /// Number of threads [default: one per core]
-    #[arg(long, value_name = "N")]
+    #[arg(long, visible_alias = "jobs", value_name = "N")]
     threads: Option<NonZeroUsize>,
     /// Time limit for each layer; the report then covers the states visited so far
-    #[arg(alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
+    #[arg(alias = "duration", visible_alias = "budget", long, value_parser = positive_duration, value_name = "TIME")]
     time_limit: Option<Duration>,
     /// Memory limit for each layer [default: three quarters of the free memory]
     #[arg(long, value_parser = size, value_name = "SIZE")]

@@ -33,7 +33,7 @@ pub struct ReplayArgs {
     #[arg(long, alias = "ways", value_name = "COUNT")]
     traces: Option<usize>,
     /// Number of threads [default: one per core]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, visible_alias = "jobs", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,

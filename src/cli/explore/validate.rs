@@ -26,7 +26,7 @@ pub struct ValidateArgs {
     #[command(flatten)]
     settings: SimulationFlags,
     /// Number of concurrent simulations [default: one per core]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, visible_alias = "jobs", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,

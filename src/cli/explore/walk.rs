@@ -25,7 +25,7 @@ pub struct WalkArgs {
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     steps: u64,
     /// Stop after this time
-    #[arg(alias = "duration", long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(alias = "duration", visible_alias = "budget", long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
     time_limit: Duration,
     /// Seed for the traces [default: random]
     #[arg(long)]

@@ -39,7 +39,7 @@ fn rules(command: &str) -> &'static [CommandRule] {
 
 const DOCTOR: &[CommandRule] = &[IgnoreRule {
     settings: "op-timeout",
-    when: |flags| !flags.has("file"),
+    when: |flags| !flags.has("file") && !flags.has("system"),
     reason: "it applies to the client of a system file, and you named none",
 }];
 
@@ -51,7 +51,7 @@ const RUN: &[CommandRule] = &[IgnoreRule {
 
 const SEARCH: &[CommandRule] = &[
     IgnoreRule {
-        settings: "json",
+        settings: "json open",
         when: |flags| flags.has("list"),
         reason: "--list prints only text",
     },
@@ -68,14 +68,14 @@ const SEARCH: &[CommandRule] = &[
 ];
 
 const CAMPAIGN: &[CommandRule] = &[IgnoreRule {
-    settings: "json",
+    settings: "json open",
     when: |flags| flags.has("list"),
     reason: "--list prints only text",
 }];
 
 const CHECK: &[CommandRule] = &[
     IgnoreRule {
-        settings: "spec consistency check-time check-memory check-steps expect-fail json",
+        settings: "spec consistency check-time check-memory check-steps expect-fail fail-on open json",
         when: |flags| flags.has("export"),
         reason: "--export converts the history without checking it",
     },
@@ -85,7 +85,7 @@ const CHECK: &[CommandRule] = &[
         reason: "--follow always checks linearizability; remove it to check another model",
     },
     IgnoreRule {
-        settings: "check-time check-memory check-steps",
+        settings: "check-time check-memory check-steps open",
         when: |flags| flags.has("follow"),
         reason: "--follow runs until the history ends",
     },

@@ -6,18 +6,19 @@ use crate::cli::help;
 
 /// The flags of each command that need no rule, because the command applies them, rejects them, or warns by itself.
 const ALWAYS_APPLIED: &[(&str, &str)] = &[
-    ("init", "lang from from-compose services port embedded with"),
+    ("init", "lang from from-compose services port embedded with api"),
+    ("doctor", "system"),
     ("run", "from repeat fail-on expect-fail open json"),
     ("search", "budget jobs shard list out resume baseline only-new fail-on"),
-    ("crash-test", "expect-fail open json"),
+    ("crash-test", "jobs expect-fail fail-on open json"),
     ("report", "open all"),
-    ("rerun", "trust system repeat dry-run"),
-    ("shrink", "trust system budget"),
+    ("rerun", "trust system repeat dry-run save open"),
+    ("shrink", "trust system budget open"),
     (
         "campaign",
-        "block shard budget jobs list out resume baseline only-new fail-on",
+        "system block shard budget jobs list out resume baseline only-new fail-on",
     ),
-    ("merge", "out resume baseline only-new fail-on json"),
+    ("merge", "out resume baseline only-new fail-on open json"),
     (
         "check",
         "merge model mapping initial no-sensitivity follow export out key after",
@@ -39,22 +40,22 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("demo", "defect open"),
     (
         "simulate",
-        "seeds budget old-copies slow-links stop-after jobs expect-fail json",
+        "seeds budget old-copies slow-links stop-after jobs expect-fail fail-on open json",
     ),
     ("replay", "trace reseed budget expect-fail"),
     (
         "explore check",
-        "layer nodes terms entries no-pre-vote defect threads time-limit memory expect-fail json",
+        "layer nodes terms entries no-pre-vote defect threads time-limit memory expect-fail fail-on open json",
     ),
     (
         "explore walk",
-        "layer nodes terms entries no-pre-vote defect steps time-limit seed expect-fail json",
+        "layer nodes terms entries no-pre-vote defect steps time-limit seed expect-fail fail-on open json",
     ),
     (
         "explore replay",
-        "nodes terms entries traces threads defect expect-fail json",
+        "nodes terms entries traces threads defect expect-fail fail-on open json",
     ),
-    ("explore validate", "seeds expect-fail json"),
+    ("explore validate", "seeds expect-fail fail-on open json"),
     ("explore serve", "layer nodes terms entries no-pre-vote defect port"),
     (
         "node",
@@ -76,7 +77,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
          bump-revision mark-compacted",
     ),
     ("bench", "system vs nodes operations outstanding time-limit rounds"),
-    ("quorum", "nodes system defect recall expect-fail json"),
+    ("quorum", "nodes system defect recall expect-fail fail-on open json"),
     ("rediscover", "file list only no-triggers seed"),
 ];
 

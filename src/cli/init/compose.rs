@@ -40,6 +40,7 @@ pub(super) fn write(
     compose: &Path,
     directory: Option<&Path>,
     client: Option<Shipped>,
+    api: Option<super::declared::Api>,
     args: &ComposeArgs,
 ) -> anyhow::Result<Vec<PathBuf>> {
     let project = ResolvedProject::read(compose, &helper::path()).map_err(|error| anyhow!(error))?;
@@ -66,7 +67,14 @@ pub(super) fn write(
         port: args.port,
     };
     let roles = roles::choose(&all, &choices, &|image| project.exposed_ports(image))?;
-    let client = Client::choose(&roles[0].group, &all, client)?;
+    let client = match api {
+        Some(api) => Client {
+            text: api.client_table().to_owned(),
+            files: Vec::new(),
+            notes: vec!["client: an example; adapt the requests in [client] to your store".to_owned()],
+        },
+        None => Client::choose(&roles[0].group, &all, client)?,
+    };
     let mut text = system_file(reference, &roles, &client);
     let schema = super::schema_for(&mut text);
     let files = [
@@ -111,6 +119,13 @@ fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<St
         let sources = ports.iter().map(|(_, source)| source).unique().join(", ");
         lines.push(format!("port: {numbers} ({sources})"));
     }
+    if roles[0].group.product.is_none() && (choices.services.is_empty() || choices.port.is_none()) {
+        lines.push(
+            "warning: this server is not a known one, so check its nodes and its port; --services and --port set them"
+                .to_owned(),
+        );
+    }
+
     let nodes = roles
         .iter()
         .flat_map(|role| &role.group.services)

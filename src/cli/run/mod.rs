@@ -120,10 +120,9 @@ pub fn run(args: RunCommand) -> Exit {
     Ok(policy.code(outcome))
 }
 
-/// Like [`with_progress`], but first prints the seed and the command, so that even a run that hangs can be repeated.
+/// Like [`with_progress`], but first prints the seed, so that even a run that hangs can be repeated.
 pub fn announced(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
     status!("seed {}", test.seed());
-    status!("run again: {}", test.command());
     with_progress(test, policy, trace)
 }
 

@@ -10,7 +10,6 @@ use anyhow::bail;
 use clap::Args;
 use tribunal_history::Record as _;
 use tribunal_runner::ignored::IgnoredSetting;
-use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::Sweep;
 use tribunal_runner::{Registry, run_dir};
@@ -57,6 +56,8 @@ pub struct SimulateArgs {
     /// Directory that holds the runs; the first 50 failing seeds are saved
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     expect_fail: bool,
@@ -122,7 +123,7 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     sweep.flags.extend(slow_links.then(|| SLOW_LINKS.to_owned()));
     sweep.allow_untested(&args.coverage);
     (sweep.budget, sweep.fail_fast, sweep.stop_after) = (args.budget, args.fail_fast, args.stop_after);
-    (sweep.runs_dir, sweep.policy) = (args.runs_dir.clone(), ExitPolicy::new(args.expect_fail));
+    (sweep.runs_dir, sweep.policy) = (args.runs_dir.clone(), args.verdict.policy(args.expect_fail));
     // There are no more jobs than seeds.
     let jobs_max = total.and_then(|total| total.try_into().ok()).unwrap_or(usize::MAX);
     sweep.jobs = args.jobs.map_or(sweep.jobs, usize::from).min(jobs_max);
@@ -139,11 +140,19 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     drop(shown);
     let file = directory.join("summary.json");
     summary.save(&file)?;
+    let dir = sweep.write_report(&summary, summary::sentence(&summary), began.elapsed())?;
     results::update_index(&args.runs_dir);
+    args.verdict.open_if_requested(&dir.join("report.html"));
+
     if args.json {
         output::record(&summary);
     } else {
-        terminal::closing(&summary::text(&summary, began.elapsed(), &sweep.flags, &file));
+        terminal::closing(&summary::text(
+            &summary,
+            began.elapsed(),
+            &sweep.flags,
+            &dir.join("summary.json"),
+        ));
     }
     Ok(summary.exit_code)
 }

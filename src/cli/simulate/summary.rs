@@ -84,7 +84,7 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
 }
 
 /// Returns the counts of seeds, with the numbers of the first ones that did not pass.
-fn sentence(summary: &SweepSummary) -> String {
+pub(super) fn sentence(summary: &SweepSummary) -> String {
     let listed = |seeds: &[FailingSeed]| {
         let mut numbers: Vec<String> = seeds.iter().take(LISTED_MAX).map(|one| one.seed.to_string()).collect();
         numbers.extend((seeds.len() > LISTED_MAX).then(|| "…".to_owned()));

@@ -44,11 +44,13 @@ END
     "$tests/toy/store.toml" >project/store.toml
   mkdir project/runs
   checksum() { tar --sort=name --exclude=runs -c project | sha256sum; }
-  local before run=("${run[@]}" --runs-dir project/runs --nemesis none --time-limit 1s)
+  local before outside=("${run[@]}")
+  local run=("${run[@]}" --runs-dir project/runs --nemesis none --time-limit 1s)
   before=$(checksum)
   expect 0 "${run[@]}" --disk real
   expect 0 "${run[@]}" --network auto
   [ "$(checksum)" = "$before" ] || fail "the project has changed: $(ls -ln project)"
+  expect 0 "${outside[@]}" --nemesis none --time-limit 1s
   sed -i /^read_only/d project/store.toml
   expect 0 "${run[@]}"
   [ ! -e project/notes ] || fail "by default, a node may change the project"

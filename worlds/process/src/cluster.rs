@@ -73,13 +73,15 @@ use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
 use self::probes::Probes;
-#[doc(hidden)]
 pub use self::recorded::RecordedCluster;
 pub use self::single::SingleNode;
 pub use self::start_options::StartOptions;
 pub use self::status::NodeStatus;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
+#[doc(hidden)]
+#[doc(hidden)]
+pub use self::{crash_cause::stack_trace, probes::LeaderAnswer};
 use crate::children::Spawner;
 use crate::client::ClientCuts;
 use crate::error::WorldError;
@@ -339,11 +341,11 @@ impl Cluster {
         declared.map(|client| client.take_transcript()).unwrap_or_default()
     }
 
-    /// Returns the leader that `node` names, if the system file has a `leader`.
+    /// Runs the system file's `leader` on one node.
     #[doc(hidden)]
-    pub async fn leader_named_by(&self, node: NodeId) -> Option<NodeId> {
-        let file = self.layout.file().filter(|file| file.leader.is_some())?;
-        self.target.monitor.named_leader(file, node).await
+    pub async fn ask_for_leader(&self, file: &crate::SystemFile, node: NodeId) -> LeaderAnswer {
+        let answer = self.target.monitor.probes.ask_for_leader(file, node).await;
+        answer.unwrap_or_else(|error| LeaderAnswer::Unknown(error.to_string()))
     }
 
     /// Returns the cuts between clients and nodes.

@@ -7,7 +7,7 @@ use tribunal_history::campaign::CampaignCase;
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
 use crate::batch::plan::{CASES_MAX, plain};
-pub use crate::batch::plan::{Planned, contains, runs};
+pub use crate::batch::plan::{Planned, contains, fixed_seed, runs};
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
 #[derive(Clone, Debug)]

@@ -47,11 +47,13 @@ pub(crate) struct RunsTable {
     pub name: Option<Spanned<String>>,
     /// The number of seeds for each combination in this table. Default: the top-level `seeds`.
     pub seeds: Option<Spanned<u64>>,
+    /// With a fixed `seed`, the number of runs of each combination. Default: 1.
+    pub repeat: Option<Spanned<u64>>,
     #[serde(rename = "bug")]
     _bug: Option<BugTable>,
 }
 
 impl RunsTable {
     /// The names of the fields.
-    pub const KEYS: &[&str] = &["name", "seeds", "bug"];
+    pub const KEYS: &[&str] = &["name", "seeds", "repeat", "bug"];
 }

@@ -66,7 +66,17 @@ impl Campaign {
     /// # Errors
     /// Returns the position of the first error in the file.
     pub fn load(path: &Path, block: u64, shard: Shard) -> Result<Self, FileError> {
-        let file = CampaignFile::load(path)?;
+        Self::load_with_system(path, block, shard, None)
+    }
+
+    /// Like [`Campaign::load`], but `system` replaces those of the file.
+    #[doc(hidden)]
+    pub fn load_with_system(path: &Path, block: u64, shard: Shard, system: Option<&str>) -> Result<Self, FileError> {
+        let mut file = CampaignFile::load(path)?;
+        if let Some(system) = system {
+            file.replace_system(system);
+        }
+
         let combinations = combinations(&file)?;
         let named = cases(&file, &combinations)?;
         let cases = resolve(&file, &combinations, &named)?;
@@ -166,7 +176,7 @@ impl TestSource for CampaignSource<'_> {
                 continue;
             }
 
-            let mut config = case.settings.with_seed(seed);
+            let mut config = case.settings.with_seed(case.settings.seed.unwrap_or(seed));
             self.results.prepare(&mut config);
             self.simulations += usize::from(case.is_simulated);
             return Ok(Some(((index, seed), config)));

@@ -49,7 +49,7 @@ pub struct Block {
     pub at: Range<usize>,
     /// Prefix of the names of its runs.
     pub name: Option<String>,
-    /// Number of seeds for each combination.
+    /// Number of runs of each combination.
     pub seeds: u64,
     /// The other keys, in the order of the file.
     pub settings: Vec<Setting>,
@@ -138,18 +138,7 @@ impl CampaignFile {
     /// # Errors
     /// If the file cannot be read or contains a mistake.
     pub fn load(path: &Path) -> Result<Self, FileError> {
-        let failed = |source| FileError::Read {
-            path: path.to_owned(),
-            source,
-        };
-        let size = std::fs::metadata(path).map_err(failed)?.len();
-        if size > FILE_BYTES_MAX {
-            return Err(failed(std::io::Error::other(format!(
-                "the file is too large for a campaign ({size} bytes)"
-            ))));
-        }
-        let text = std::fs::read_to_string(path).map_err(failed)?;
-        Self::parse(path, text)
+        Self::parse(path, read(path)?)
     }
 
     /// Parses `text`, the contents of the file at `path`.
@@ -166,6 +155,19 @@ impl CampaignFile {
         // The flags are read from the plain table, which has the position of each value in a list.
         let table = DeTable::parse(&source.text).map_err(wrong)?;
         Self::check(&source, document, table.get_ref()).map_err(|(at, message)| source.error(&at, message))
+    }
+
+    /// Makes every table test this system.
+    pub(super) fn replace_system(&mut self, system: &str) {
+        for block in &mut self.blocks {
+            block.settings.retain(|setting| setting.flag != "system");
+            block.settings.push(Setting {
+                flag: "system".to_owned(),
+                at: block.at.clone(),
+                is_list: false,
+                values: vec![(system.to_owned(), block.at.clone())],
+            });
+        }
     }
 
     fn check(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, Wrong> {
@@ -188,6 +190,21 @@ impl CampaignFile {
         }
         Ok(file)
     }
+}
+
+/// Reads the text of a campaign file.
+pub(super) fn read(path: &Path) -> Result<String, FileError> {
+    let failed = |source| FileError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    let size = std::fs::metadata(path).map_err(failed)?.len();
+    if size > FILE_BYTES_MAX {
+        return Err(failed(std::io::Error::other(format!(
+            "the file is too large for a campaign ({size} bytes)"
+        ))));
+    }
+    std::fs::read_to_string(path).map_err(failed)
 }
 
 /// Rewords an error of the TOML parser for users.
@@ -218,13 +235,31 @@ fn in_order<'t, 'i>(table: &'t DeTable<'i>) -> Vec<(&'t Spanned<toml::de::DeStri
 fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, Wrong> {
     let entries = table.get_ref().as_table().map(in_order);
     let entries = entries.ok_or_else(|| (table.span(), "expected a [[runs]] table".to_owned()))?;
+    let has_seed = entries.iter().any(|(key, _)| key.get_ref() == "seed");
+    let runs = match (has_seed, own.seeds, own.repeat) {
+        (true, Some(seeds), _) => {
+            return Err((
+                seeds.span(),
+                "this table has a fixed `seed`; replace `seeds` with `repeat`".to_owned(),
+            ));
+        }
+        (false, _, Some(repeat)) => {
+            return Err((
+                repeat.span(),
+                "`repeat` needs a fixed `seed`; add one, or use `seeds`".to_owned(),
+            ));
+        }
+        (true, None, repeat) => count(repeat, RUNS_MAX)?.unwrap_or(1),
+        (false, own, None) => count(own, RUNS_MAX)?.unwrap_or(seeds),
+    };
+
     let flags = entries
         .into_iter()
         .filter(|(key, _)| !RunsTable::KEYS.contains(&key.get_ref().as_ref()));
     Ok(Block {
         at: table.span(),
         name: name(own.name)?,
-        seeds: count(own.seeds, RUNS_MAX)?.unwrap_or(seeds),
+        seeds: runs,
         settings: flags
             .map(|(key, value)| setting(key.get_ref(), key.span(), value))
             .try_collect()?,

@@ -9,10 +9,13 @@ pub(crate) mod document;
 mod execute;
 pub mod file;
 mod merge;
+mod regression;
 mod resolve;
 
 pub use self::execute::{Campaign, RunCounts};
 pub use self::merge::Shards;
+#[doc(hidden)]
+pub use self::regression::{FailureRate, Regression, RegressionError};
 pub(crate) use self::resolve::RESERVED;
 pub use crate::batch::results::Results;
 pub use crate::batch::resume::{Earlier, Reuse};

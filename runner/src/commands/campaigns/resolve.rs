@@ -17,9 +17,8 @@ use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::{Registry, RunConfig};
 
 /// Flags of `tribunal run` that only the campaign may set, and `url`, because the results of a campaign quote its file.
-pub(crate) const RESERVED: [&str; 12] = [
+pub(crate) const RESERVED: [&str; 11] = [
     "url",
-    "seed",
     "name",
     "runs-dir",
     "from",
@@ -35,7 +34,7 @@ pub(crate) const RESERVED: [&str; 12] = [
 /// A case that can be run.
 #[derive(Debug)]
 pub(super) struct Case {
-    /// Settings, without a seed.
+    /// Settings, without a seed unless the file fixes it.
     pub settings: RunConfig,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
@@ -93,7 +92,6 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
     for setting in file.blocks.iter().flat_map(|block| &block.settings) {
         if RESERVED.contains(&setting.flag.as_str()) {
             let message = match setting.flag.as_str() {
-                "seed" => "the campaign chooses the seeds; set how many, as in seeds = 3".to_owned(),
                 "url" => {
                     "a campaign records its file, so it cannot have a URL; use a system file with `endpoints` and `api`"
                         .to_owned()
@@ -139,7 +137,9 @@ fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
         name: name.to_owned(),
         ..written
     };
-    let test = settings.with_seed(1).test(&Registry::default());
+    let test = settings
+        .with_seed(settings.seed.unwrap_or(1))
+        .test(&Registry::default());
     let test = test.map_err(|error| format!("{error:#}"))?;
     Ok(Case {
         usage: SettingUsage::of(&settings, &test.spec),

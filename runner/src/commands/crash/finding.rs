@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use regex_lite::Regex;
+use tribunal_history::report::FaultSummary;
 use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
 use tribunal_reports::FileOperationRow;
 
@@ -78,6 +79,8 @@ pub(super) struct CrashFinding {
     /// `None` for a failure of the tour itself.
     pub saved: Option<SavedState>,
     pub rows: Vec<FileOperationRow>,
+    /// The crashes in `history`, for the timeline.
+    pub crashes: Vec<FaultSummary>,
     pub history: Vec<Event>,
     pub logs: BTreeMap<NodeId, String>,
 }
@@ -118,6 +121,7 @@ impl CrashFinding {
             finding,
             saved: None,
             rows: Vec::new(),
+            crashes: Vec::new(),
             history,
             logs: BTreeMap::new(),
         }
@@ -135,6 +139,7 @@ impl CrashFinding {
                 &explanation,
             )),
             rows: picture::rows(&failed.state),
+            crashes: picture::crashes(&failed.state),
             logs: failed.logs,
             ..Self::new(failed.symptom, "after a crash", &cause, &explanation, failed.history)
         }

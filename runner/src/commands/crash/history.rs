@@ -10,7 +10,7 @@ use tribunal_workload::Completion;
 use crate::checks::availability::is_write;
 
 /// The time that a history shows between a crash and the recovery, which really runs much later.
-const DOWNTIME_NS: u64 = 100_000_000;
+pub(super) const DOWNTIME_NS: u64 = 100_000_000;
 
 /// An operation of a client. Its times are on the clock of the file operations.
 #[derive(Clone, Debug)]

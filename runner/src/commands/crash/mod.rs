@@ -184,6 +184,11 @@ pub(crate) async fn run(
     let (dir, _, digests) = files::begin(test)?;
     let plan = CrashPlan::of(&test.spec);
     let obstacle = plan.obstacle(&test.spec);
+    let jobs = if series.is_some() {
+        Some(1)
+    } else {
+        test.spec.config.jobs
+    };
     let shared = Arc::new(SharedSearch {
         test: test.clone(),
         plan,
@@ -193,9 +198,9 @@ pub(crate) async fn run(
         stop: AtomicBool::new(obstacle.is_some()),
         harness: Harness::default(),
         // A worker waits for its nodes for at least a third of the time.
-        admitted_workers: AtomicUsize::new((cores() * 3).div_ceil(2)),
+        admitted_workers: AtomicUsize::new(jobs.unwrap_or((cores() * 3).div_ceil(2))),
         recovering_workers: AtomicUsize::new(0),
-        workers_max: if series.is_some() { 1 } else { usize::MAX },
+        workers_max: jobs.unwrap_or(usize::MAX),
         series: series.unwrap_or_default(),
         results: Mutex::new(SearchResults {
             obstacle,

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
-use tribunal_history::NodeId;
+use tribunal_history::report::FaultSummary;
+use tribunal_history::{Fault, NodeId};
 use tribunal_reports::{FileOperationMark as Mark, FileOperationRow};
 
-use super::history::ClientStep;
+use super::history::{ClientStep, DOWNTIME_NS};
 use super::recording::{CrashKind, CrashState};
 
 /// Number of rows that a picture shows before and after each lost operation, and before each crash.
@@ -144,4 +145,40 @@ fn abridged(rows: Vec<Row>) -> Vec<FileOperationRow> {
         abridged.push(row.shown);
     }
     abridged
+}
+
+/// Returns the crash of a state, after the one whose recovery it interrupts. Their times are those of its history.
+pub(super) fn crashes(state: &CrashState) -> Vec<FaultSummary> {
+    let steps = state.steps(true);
+    let origin_ns = steps.iter().map(|step| step.invoked_ns).min().unwrap_or(0);
+    let crash = |crashed: &CrashState, step: u32, name: &str| {
+        let before = crashed.steps(true);
+        let start_ns = before
+            .iter()
+            .map(|step| step.completed_ns)
+            .max()
+            .unwrap_or(0)
+            .saturating_sub(origin_ns);
+        let next_ns = steps.get(before.len()).map(|next| next.invoked_ns - origin_ns);
+        let fault = Fault::Recorded { name: name.to_owned() };
+        FaultSummary {
+            step,
+            kind: fault.kind(),
+            fault,
+            nodes: [&crashed.order.first[..], &crashed.order.rest].concat(),
+            start_ns,
+            stop_ns: Some(next_ns.unwrap_or(start_ns + DOWNTIME_NS)),
+            effective: true,
+            detail: super::explain::cause(crashed),
+            ok_meanwhile: 0,
+        }
+    };
+
+    let first_name = if state.recording.kind == CrashKind::AfterKill {
+        "kill"
+    } else {
+        "power failure"
+    };
+    let first = state.recording.origin.iter().map(|origin| crash(origin, 0, first_name));
+    first.chain([crash(state, 1, "crash")]).collect()
 }

@@ -7,12 +7,14 @@ use tribunal_history::file::replace;
 use tribunal_history::operation::pair;
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::{Event, Report, jsonl};
+use tribunal_reports::outage::add_excerpt;
 use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
+use tribunal_world_process::cluster::stack_trace;
 
 use super::finding::CrashFinding;
 use super::properties::{properties, reach, total};
 use super::saved::node_directory;
-use super::{SearchResults, SharedSearch};
+use super::{FindingKind, SearchResults, SharedSearch};
 use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
@@ -43,7 +45,25 @@ pub(super) fn write(
                 if shared.plan.is_cluster { "" } else { "/data" }
             );
         }
+        if let FindingKind::Exit(message) = &finding.kind {
+            let cause = message
+                .split("; its last line")
+                .next()
+                .and_then(|cause| cause.rsplit(": ").next());
+            if let Some((node, log)) = finding
+                .logs
+                .iter()
+                .find(|(_, log)| log.contains(cause.unwrap_or_default()))
+            {
+                add_excerpt(
+                    &mut finding.finding,
+                    &format!("The last output of {node}"),
+                    &stack_trace(log),
+                );
+            }
+        }
     }
+
     let events = results
         .findings
         .first()
@@ -74,6 +94,11 @@ pub(super) fn write(
     draft.properties = properties(&results, spec, shared.harness.errors());
     draft.properties.sort_by_key(|property| severity(property.verdict));
     draft.findings = results.findings.iter().map(|one| one.finding.clone()).collect();
+    draft.faults = results
+        .findings
+        .first()
+        .map(|finding| finding.crashes.clone())
+        .unwrap_or_default();
     draft.operations = tribunal_reports::function_counts(&pair(events).unwrap_or_default());
     (draft.commands, draft.interrupted) = (vec![spec.record.command()], is_interrupted);
     let headline = match results

@@ -1,7 +1,9 @@
 //! Finds problems before a run: in a system file, its programs and its client, or with the faults on this machine.
 
 mod extensions;
+mod files;
 mod host;
+mod leaders;
 mod network;
 mod requests;
 mod ssh;

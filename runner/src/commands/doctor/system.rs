@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail};
 use tribunal_clients::BuiltInClient;
@@ -22,6 +22,7 @@ use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
 
+use super::leaders::{LeaderProblem, agreed_leader};
 use crate::backend::process::start_notices::with_notices;
 use crate::config::extensions::Extensions;
 use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
@@ -139,17 +140,26 @@ pub fn check_system(
             on_step,
             clients: 0,
             problems: 0,
+            has_kept_data: false,
         };
+        let ready_at = SystemTime::now();
+        let is_one_cluster = check.leader().await;
+
         // A built-in client is set up for one workload.
         let only = file.details()?.api.map(|api| api.options.workload);
         for workload in file
             .functions()
             .keys()
-            .filter(|one| only.as_ref().is_none_or(|only| only == one.name()))
+            .filter(|one| is_one_cluster && only.as_ref().is_none_or(|only| only == one.name()))
         {
             check.workload(*workload).await;
         }
-        check.leader().await;
+
+        match super::files::check(&cluster, &file.folder, runs_dir, ready_at, check.has_kept_data) {
+            Some((Status::Wrong, text)) => check.problem(&text),
+            Some((status, text)) => on_step(status, &text),
+            None => {}
+        }
         for (error, times) in cluster.troubles().all() {
             check.problem(&format!("{error} ({times} times)"));
         }
@@ -264,19 +274,29 @@ struct SystemCheck<'a> {
     /// Number of clients so far, which gives each its own number and its own values.
     clients: u32,
     problems: u32,
+    /// True once a write has survived a restart of all nodes.
+    has_kept_data: bool,
     on_step: &'a dyn Fn(Status, &str),
 }
 
 impl SystemCheck<'_> {
+    /// Reports a step, after the exchanges of a declared client that led to it.
+    fn show(&self, status: Status, text: &str) {
+        for exchange in self.cluster.take_transcript() {
+            (self.on_step)(Status::Waiting, &exchange);
+        }
+        (self.on_step)(status, text);
+    }
+
     fn problem(&mut self, text: &str) {
         self.problems += 1;
-        (self.on_step)(Status::Wrong, text);
+        self.show(Status::Wrong, text);
     }
 
     /// Reports the result of a step, and returns true if it succeeded.
     fn report(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
         match &result {
-            Ok(()) => (self.on_step)(Status::Ok, step),
+            Ok(()) => self.show(Status::Ok, step),
             Err(problem) => self.problem(&format!("{step}: {problem}")),
         }
         result.is_ok()
@@ -300,26 +320,77 @@ impl SystemCheck<'_> {
         }
     }
 
-    /// Checks that the file's `leader` names a node, if it has one.
-    async fn leader(&mut self) {
+    /// Checks that the nodes agree on a leader, if the file has a `leader`. Returns false if they are not one cluster, so
+    /// that further steps would only blame the wrong cause.
+    async fn leader(&mut self) -> bool {
         if self.file.leader.is_none() {
-            return;
+            return true;
         }
-        let (mut target, deadline) = (self.cluster.target(), Instant::now() + recovery_time(&self.timeouts));
-        loop {
-            match target.leader().await {
-                Some(node) => return (self.on_step)(Status::Ok, &format!("`leader` names {node}")),
-                None if Instant::now() > deadline => {
-                    return self.problem("`leader` names no node; it must print the leader's name or address");
-                }
-                None => tokio::time::sleep(Duration::from_millis(500)).await,
+
+        let deadline = Instant::now() + recovery_time(&self.timeouts);
+        let mut result = self.ask_for_leader().await;
+        while result.is_err() && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            result = self.ask_for_leader().await;
+        }
+
+        match &result {
+            Ok(node) => self.show(Status::Ok, &format!("`leader` names {node}")),
+            Err(problem) => self.problem(&problem.to_string()),
+        }
+        matches!(result, Ok(_) | Err(LeaderProblem::NoLeader(_)))
+    }
+
+    async fn ask_for_leader(&self) -> Result<NodeId, LeaderProblem> {
+        // With etcd's API, the cluster itself reads the leader from the nodes' statuses.
+        if let ClientKind::Etcd(_) = self.file.client {
+            let leader = self.cluster.target().leader().await;
+            return leader.ok_or_else(|| LeaderProblem::NoLeader("no node leads".to_owned()));
+        }
+
+        let mut answers = Vec::new();
+        for node in self.serving_nodes() {
+            answers.push((node, self.cluster.ask_for_leader(self.file, node).await));
+        }
+        let has_one_leader = self
+            .file
+            .details()
+            .is_ok_and(|details| details.promises_failover() || details.has_declared_client());
+        agreed_leader(&answers, has_one_leader)
+    }
+
+    fn serving_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.cluster.hosts();
+        nodes.retain(|node| self.cluster.serves_clients(*node));
+        nodes
+    }
+
+    /// Checks that new nodes have no data of an earlier run.
+    async fn starts_empty(&self, probe: &mut TestClient, workload: Workload) -> anyhow::Result<()> {
+        let keys: &[&str] = match (workload, &self.file.nodes) {
+            (Workload::Register, Nodes::Started(_)) => &["k0", "restarted"],
+            (Workload::Set | Workload::Counter, Nodes::Started(_)) => &["k0"],
+            _ => &[],
+        };
+        for key in keys {
+            let read = probe.messages.read(key);
+            let OpResult::Done(found) = probe.perform(&read).await else {
+                continue;
+            };
+            if found.as_int().is_some_and(|number| number > 0) || found.as_elements().is_some_and(|all| !all.is_empty())
+            {
+                bail!(
+                    "the store did not start empty: the first read returned {}; delete the files of earlier runs, and make \
+                     the nodes keep theirs in {{data}}",
+                    tribunal_reports::brief(&found)
+                );
             }
         }
+        Ok(())
     }
 
     async fn workload(&mut self, workload: Workload) {
-        let mut nodes = self.cluster.hosts();
-        nodes.retain(|node| self.cluster.serves_clients(*node));
+        let nodes = self.serving_nodes();
         if let ClientKind::Etcd(_) = self.file.client {
             self.report(
                 Ok(()),
@@ -329,10 +400,15 @@ impl SystemCheck<'_> {
         }
         for node in &nodes {
             let mut probe = self.probe(workload, *node);
-            let result = match self.await_service(&mut probe, *node).await {
-                Ok(()) => functions(&mut probe, workload, self.file, *node).await,
-                failed => failed,
+            let steps = async {
+                self.await_service(&mut probe, *node).await?;
+                if *node == nodes[0] {
+                    self.starts_empty(&mut probe, workload).await?;
+                }
+                functions(&mut probe, workload, self.file, *node).await
             };
+            let result = steps.await;
+
             let step = match probe.client.node() {
                 leader if leader != *node => {
                     format!("{workload} through the leader {leader}; {node} itself was not tested")
@@ -360,7 +436,7 @@ impl SystemCheck<'_> {
             &format!("{workload} while a node is paused: rejected requests have no effect"),
         ) {
             let result = self.restart(workload, &nodes).await;
-            self.report(result, &format!("{workload} after all nodes were killed and restarted"));
+            self.has_kept_data |= self.report(result, &format!("{workload} after all nodes were killed and restarted"));
         }
     }
 
@@ -374,7 +450,7 @@ impl SystemCheck<'_> {
                 bail!("{} failed: {why}", read.function);
             }
             if std::mem::take(&mut is_first) {
-                (self.on_step)(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
+                self.show(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -407,9 +483,9 @@ impl SystemCheck<'_> {
             let read = probe.messages.read(&key);
             let output = probe.eventually(&read).await?;
             if shows(&output, value_of(&write)) {
+                let remedy = remedy(self.file, "respond with code 0", "let no rule match that response");
                 bail!(
-                    "{} returned {why:?}, a definite error, but took effect; respond with code 0 unless \
-                     the request certainly has no effect",
+                    "{} returned {why:?}, a definite error, but took effect; {remedy} unless the request certainly has no effect",
                     write.function
                 );
             }
@@ -450,6 +526,14 @@ impl SystemCheck<'_> {
     }
 }
 
+/// Chooses the advice that fits the file's kind of client.
+fn remedy(file: &SystemFile, for_program: &'static str, for_declared: &'static str) -> &'static str {
+    match file.details().is_ok_and(|details| details.has_declared_client()) {
+        true => for_declared,
+        false => for_program,
+    }
+}
+
 /// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
 fn staleness(file: &SystemFile, workload: Workload) -> Duration {
     let is_weaker = file
@@ -487,7 +571,12 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
     let read = probe.messages.read(&key);
     let before = done(&read, probe.perform(&read).await)?;
     if workload == Workload::Register && !before.is_null() {
-        bail!("a key that was never written returned {before}; respond with error 20 or the value null");
+        let remedy = remedy(
+            file,
+            "respond with error 20 or the value null",
+            "add an `absent` rule for that response",
+        );
+        bail!("a key that was never written returned {before}; {remedy}");
     }
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
@@ -505,6 +594,12 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
         let hint = match (&after, value) {
             (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
                 ": that is a string, not the number"
+            }
+            (Value::Text(_) | Value::Map(_), _) => {
+                remedy(file, "", "; select the value in `ok`, with a pointer or a group")
+            }
+            (Value::Null, _) if workload == Workload::Register => {
+                "; if reads may be stale, set guarantees.register = \"eventual\""
             }
             _ => "",
         };
@@ -534,7 +629,8 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
     match probe.perform(&again).await {
         OpResult::Refused(_) => {}
         answer => {
-            bail!("a cas whose `from` is not the value must return error 22, not {answer:?}");
+            let expected = remedy(file, "return error 22", "match the rule `mismatch`");
+            bail!("a cas whose `from` is not the value must {expected}, not {answer:?}");
         }
     }
     let held = probe.read_until(&read, staleness(file, workload), |held| held == value_of(&swap));

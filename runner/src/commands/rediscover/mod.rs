@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Report};
+use tribunal_reports::outage::is_outage;
 
 pub use self::compat::{BUGS, Bug};
 pub use self::file::Case;
@@ -93,7 +94,8 @@ impl Search {
         if let Some(system) = &case.fixed {
             // Without --fail-fast: a later bug must not end the run before this one could show.
             let is_complete = self.repeat(case, system, self.silence, false, runner, |report, _| {
-                let classes: Vec<AnomalyClass> = report.findings.iter().map(|finding| finding.class).collect();
+                let anomalies = report.findings.iter().filter(|finding| !is_outage(finding));
+                let classes: Vec<AnomalyClass> = anomalies.map(|finding| finding.class).collect();
                 match (later_bugs(case, all, report.verdict.outcome, &classes), &mut later) {
                     (Some(more), Ok(later)) => later.extend(more),
                     _ => later = Err(report.verdict.headline.clone()),
@@ -173,9 +175,9 @@ impl Search {
 
 /// Returns the time at which a run showed the bug, if it did.
 fn time_of(case: &Case, report: &Report) -> Option<Duration> {
-    let findings = report.findings.iter();
+    let findings = report.findings.iter().filter(|finding| !is_outage(finding));
     let of_bug = findings.filter(|finding| case.shows.is_empty() || case.shows.contains(&finding.class));
-    // A cluster that never recovers is a violation without a finding.
+    // A cluster that never recovers is a violation without an anomaly.
     let at_the_end = case.shows.is_empty().then_some(report.run.duration_ns);
     let time_ns = of_bug.map(|finding| finding.time_ns).min().or(at_the_end)?;
     (report.verdict.outcome == RunOutcome::Violation).then(|| Duration::from_nanos(time_ns))

@@ -31,7 +31,7 @@ use crate::support::threads::{cores, find_first};
 mod cut;
 mod issued;
 pub mod processes;
-mod sequence;
+pub(crate) mod sequence;
 
 /// Sizes at which a run is small enough to be read; a larger one is worth many runs.
 const OPERATIONS_GOAL: usize = 10;

@@ -59,9 +59,16 @@ pub struct ShrinkResult {
     /// did not cause the failure again.
     pub failure: Option<(String, PathBuf)>,
     command: String,
+    ran_out_of_time: bool,
 }
 
 impl ShrinkResult {
+    /// Returns true if the budget ended the attempts to remove faults.
+    #[doc(hidden)]
+    pub fn ran_out_of_time(&self) -> bool {
+        self.ran_out_of_time
+    }
+
     /// Returns the command that runs the smaller test. Its faults are in a sequence file in the directory of `failure`.
     pub fn command(&self) -> &str {
         &self.command
@@ -142,15 +149,23 @@ pub fn shrink_with(
         }
     }
     let (mut confirmed, mut confirmations) = (0, 0);
+    let mut ran_out_of_time = false;
     if let Some(failure) = &mut failure {
         causes = shrinker.remove_causes(causes, failure)?;
+        ran_out_of_time = shrinker.is_over();
+
         // The remaining time is spent on measuring how reliably it fails.
         shrinker.deadline = began + budget;
         (confirmed, confirmations) = shrinker.confirm(&causes)?;
     }
     let (steps, triggers) = split(&causes);
     let command = match &failure {
-        Some((_, dir)) => super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?,
+        Some((_, dir)) => {
+// `tribunal rerun` takes the newest report, which must be this one and not that of a later try.
+let report = dir.join("report.json");
+std::fs::File::open(&report).and_then(|file| file.set_modified(std::time::SystemTime::now())).map_err(crate::output::RunError::write(report))?;
+super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?
+}
         None => shrinker.test.command(),
     };
     Ok((!shrinker.is_interrupted).then_some(ShrinkResult {
@@ -163,6 +178,7 @@ pub fn shrink_with(
         confirmed,
         failure,
         command,
+        ran_out_of_time,
     }))
 }
 

@@ -13,7 +13,7 @@ use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::RunSpec;
 use crate::output::RunError;
 
-const FILE: &str = "faults.toml";
+pub(crate) const FILE: &str = "faults.toml";
 
 /// Time at which the first round of a sequence starts.
 const FIRST_ROUND_MS: u64 = 1_000;

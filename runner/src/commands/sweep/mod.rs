@@ -6,6 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
 
 mod process;
+mod report;
 mod restored;
 mod slow_links;
 mod totals;

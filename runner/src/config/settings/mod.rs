@@ -24,6 +24,8 @@ use tribunal_world_process::Snapshots;
 #[doc(hidden)]
 pub use self::RunConfig as Settings;
 pub use self::groups::{CoverageFlags, CrashTestFlags, SimulationFlags};
+#[cfg(feature = "bundled")]
+pub(crate) use self::recorded::is_switch;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{as_lines, as_text};
 use self::values::{
@@ -188,7 +190,7 @@ pub struct RunConfig {
     #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) snapshot_catchup_entries: Option<u64>,
     /// Pass a flag to each node of etcd or the bundled store, as in `--etcd-flag=--pre-vote=false`. Can be repeated
-    #[arg(help_heading = CLUSTER, hide_short_help = true, long, allow_hyphen_values = true, value_parser = etcd_flag, value_name = "FLAG")]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, allow_hyphen_values = true, value_delimiter = '\n', value_parser = etcd_flag, value_name = "FLAG")]
     #[serde(serialize_with = "as_lines")]
     pub(crate) etcd_flag: Vec<String>,
     /// Consistency model to check; see `tribunal list consistency` [default: that of the system file, or the strongest]
@@ -240,6 +242,10 @@ pub struct RunConfig {
     #[arg(help_heading = VERDICT, long)]
     #[serde(skip)]
     pub(crate) fail_fast: bool,
+    /// The number of workers of a crash test, unless it follows the load.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) jobs: Option<usize>,
     /// Ends the run when a node crashes, even without `--fail-fast`.
     #[arg(skip)]
     #[serde(skip)]
@@ -344,6 +350,12 @@ impl RunConfig {
             allow_untested: flags.allow_untested.clone(),
             ..self.clone()
         }
+    }
+
+    /// Returns the same settings, with this number of workers for a crash test.
+    #[doc(hidden)]
+    pub fn with_jobs(&self, jobs: Option<usize>) -> Self {
+        Self { jobs, ..self.clone() }
     }
 
     /// Returns the same settings with this seed.

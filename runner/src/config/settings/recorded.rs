@@ -157,7 +157,7 @@ pub(crate) fn shell_flags(flags: &BTreeMap<String, String>) -> String {
 }
 
 /// Returns true if the flag takes no value.
-fn is_switch(flag: &str) -> bool {
+pub(crate) fn is_switch(flag: &str) -> bool {
     RECORDED.get(flag).is_some_and(Value::is_boolean)
 }
 

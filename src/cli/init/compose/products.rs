@@ -127,8 +127,20 @@ const PRODUCTS: [Product; 11] = [
     ),
 ];
 
-/// The settings with which other servers usually get their client port.
-pub(super) const PORT_SETTINGS: [&str; 5] = ["client-port", "listen-client-urls", "port", "listen", "listen-addr"];
+/// The settings with which other servers name their client port beyond doubt.
+pub(super) const CLIENT_PORT_SETTINGS: [&str; 3] = ["client-port", "client-addr", "listen-client-urls"];
+
+/// Settings for a port that may just as well be for peers or for administration.
+pub(super) const PORT_SETTINGS: [&str; 8] = [
+    "port",
+    "listen",
+    "listen-addr",
+    "http-port",
+    "http-addr",
+    "api-port",
+    "api-addr",
+    "grpc-port",
+];
 
 /// The clients that come in the images of the servers.
 const TOOLS: [&str; 8] = [
@@ -143,7 +155,7 @@ const TOOLS: [&str; 8] = [
 ];
 
 /// Words in the name of a service that prepares or uses the cluster.
-const HELPER_WORDS: [&str; 9] = [
+const HELPER_WORDS: [&str; 14] = [
     "init",
     "initializer",
     "setup",
@@ -153,6 +165,11 @@ const HELPER_WORDS: [&str; 9] = [
     "client",
     "cli",
     "test",
+    "tests",
+    "control",
+    "bench",
+    "benchmark",
+    "loadgen",
 ];
 
 impl Product {
@@ -189,8 +206,10 @@ pub(super) fn is_helper(service: &Service, product: Option<&Product>) -> bool {
         let mut programs = service.command.iter().filter_map(|word| word.rsplit('/').next());
         programs.any(|program| product.programs.contains(&program))
     };
-    match (product, service.program()) {
+    match (product, service.program().or(service.built_script())) {
         (Some(_), Some(program)) if TOOLS.contains(&program) => true,
+        // The entry point of MinIO's image takes a subcommand.
+        (Some(_), Some("server")) => false,
         (Some(product), Some(program)) if !is_script(program) => !starts(product),
         (Some(product), Some(_)) if service.mentions(product.programs) => false,
         (Some(_), Some(_)) if service.mentions(&TOOLS) => true,

@@ -2,8 +2,8 @@
 
 use itertools::Itertools as _;
 
-use super::products::{PORT_SETTINGS, Product, is_helper};
-use super::service::Service;
+use super::products::{CLIENT_PORT_SETTINGS, PORT_SETTINGS, Product, is_helper};
+use super::service::{SSH_PORT, Service};
 
 /// Maximum number of nodes in a system file.
 const NODES_MAX: usize = 9;
@@ -24,10 +24,16 @@ pub(super) enum PlanError {
     SeveralClusters(String),
     #[error("{0} are more than {NODES_MAX} nodes; choose some of them with --services")]
     TooManyNodes(String),
-    #[error("--services: the file has no active service {0:?}; choose from: {1}")]
+    #[error(
+        "--services: the file has no active service {0:?}; choose from: {1}, or activate its profile with COMPOSE_PROFILES"
+    )]
     UnknownService(String, String),
     #[error("cannot tell at which port {0:?} serves clients; name it with --port")]
     NoPort(String),
+    #[error("{0:?} has the ports {1}; name the one for clients with --port")]
+    SeveralPorts(String, String),
+    #[error("{0} have the same image, but may have different jobs; name the nodes with --services")]
+    MixedGroup(String),
 }
 
 /// Services that run the same server.
@@ -59,6 +65,19 @@ impl Group<'_> {
         self.services[0].image_names.iter().any(|name| name.contains(word))
     }
 
+    /// Returns true if the services run the same program, and their names differ only by a number or a single letter.
+    fn is_uniform(&self) -> bool {
+        let stem = |name: &str| {
+            name.split(|c: char| !c.is_alphabetic())
+                .filter(|word| word.len() > 1)
+                .join("-")
+        };
+        self.services
+            .iter()
+            .map(|service| (stem(&service.name), service.program()))
+            .all_equal()
+    }
+
     fn is_coordinator(&self) -> bool {
         self.product.is_some_and(|product| product.is_coordinator)
     }
@@ -86,6 +105,10 @@ pub(super) fn choose<'a>(
         [] => groups.remove(main_group(&groups, all)?),
         names => chosen_group(names, all)?,
     };
+    if choices.services.is_empty() && main.product.is_none() && !main.is_uniform() {
+        return Err(PlanError::MixedGroup(main.names(", ")));
+    }
+
     let mut count = main.size();
     if count > NODES_MAX {
         return Err(PlanError::TooManyNodes(main.names(", ")));
@@ -134,10 +157,17 @@ fn groups(all: &[Service]) -> Vec<Group<'_>> {
 
 /// Returns the index of the cluster that the project is about.
 fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError> {
+    // Sentinels hold no data, so even a single server beside them is the store.
+    let position = |name| {
+        groups
+            .iter()
+            .position(|group| group.product.is_some_and(|product| product.name == name))
+    };
+    let watched = position("sentinel").and(position("redis"));
     let clusters = groups
         .iter()
         .enumerate()
-        .filter(|(_, group)| group.size() > 1)
+        .filter(|(index, group)| group.size() > 1 || Some(*index) == watched)
         .collect_vec();
     let with = |is_wanted: &dyn Fn(&Group<'_>) -> bool| {
         clusters
@@ -190,36 +220,67 @@ fn with_ports<'a>(
     given: Option<u16>,
     exposed: &dyn Fn(&str) -> Vec<u16>,
 ) -> Result<Role<'a>, PlanError> {
-    let find = |service: &Service| {
-        let keys = group
-            .product
-            .map_or(&PORT_SETTINGS[..], |product| product.port_settings);
-        let configured = service
-            .configured_port(keys)
-            .map(|(port, key)| (port, format!("the setting `{key}`")));
-        let usual = group
-            .product
-            .map(|it| (it.default_port, format!("the default of {}", it.name)));
-        // Often only one of the nodes publishes its port.
-        let listed = service
-            .ports
-            .first()
-            .or(group.services.iter().find_map(|other| other.ports.first()));
-        let listed = listed.map(|port| (*port, "the first port in `expose` or `ports`".to_owned()));
-        let by_image = || {
-            Some((
-                *exposed(&service.origin).first()?,
-                "the image's lowest EXPOSE".to_owned(),
-            ))
-        };
-        let found = given
-            .map(|port| (port, "--port".to_owned()))
-            .or(configured)
-            .or(usual)
-            .or(listed)
-            .or_else(by_image);
-        found.ok_or_else(|| PlanError::NoPort(service.name.clone()))
-    };
-    let ports = group.services.iter().map(|service| find(service)).try_collect()?;
+    let ports = group
+        .services
+        .iter()
+        .map(|service| client_port(service, &group, given, exposed))
+        .try_collect()?;
     Ok(Role { group, ports })
+}
+
+/// Returns the port at which a node serves clients, and where it was found.
+fn client_port(
+    service: &Service,
+    group: &Group<'_>,
+    given: Option<u16>,
+    exposed: &dyn Fn(&str) -> Vec<u16>,
+) -> Result<(u16, String), PlanError> {
+    let keys = group
+        .product
+        .map_or(&CLIENT_PORT_SETTINGS[..], |product| product.port_settings);
+    let configured = service
+        .configured_port(keys)
+        .map(|(port, key)| (port, format!("the setting `{key}`")));
+    let usual = group
+        .product
+        .map(|product| (product.default_port, format!("the default of {}", product.name)));
+    let candidates = |service: &Service| {
+        let configured = PORT_SETTINGS
+            .iter()
+            .filter_map(|key| Some(service.configured_port(&[key])?.0));
+        service.ports.iter().copied().chain(configured).unique().collect_vec()
+    };
+    let mut own = candidates(service);
+
+    if let Some(port) = given {
+        // Where each node has ports of its own, such as 8001 and 8002, `--port` names that of the first node.
+        let of_first = candidates(group.services[0]);
+        let index = of_first.iter().position(|other| *other == port);
+        let index = index.filter(|_| own.len() == of_first.len() && !own.contains(&port));
+        return Ok((index.map_or(port, |index| own[index]), "--port".to_owned()));
+    }
+    if let Some(found) = configured.or(usual) {
+        return Ok(found);
+    }
+
+    // Often only one of the nodes publishes its port.
+    let mut source = "the only one in the Compose file and the Dockerfile";
+    if own.is_empty() {
+        own = group
+            .services
+            .iter()
+            .flat_map(|other| candidates(other))
+            .unique()
+            .collect();
+    }
+    if own.is_empty() {
+        own = exposed(&service.origin);
+        own.retain(|port| *port != SSH_PORT);
+        source = "the image's only EXPOSE";
+    }
+    match own[..] {
+        [] => Err(PlanError::NoPort(service.name.clone())),
+        [port] => Ok((port, source.to_owned())),
+        _ => Err(PlanError::SeveralPorts(service.name.clone(), own.iter().join(", "))),
+    }
 }

@@ -17,6 +17,9 @@ const FILES_MAX: usize = 20;
 /// Maximum number of replicas that count. More are too many for a test in any case.
 const REPLICAS_MAX: u64 = 100;
 
+/// A machine for Jepsen exposes it, but no store serves clients there.
+pub(super) const SSH_PORT: u16 = 22;
+
 /// A service of a Compose project.
 #[derive(Debug)]
 pub(super) struct Service {
@@ -28,6 +31,8 @@ pub(super) struct Service {
     pub(super) image_names: Vec<String>,
     /// Its entry point and command, if the Compose file sets them.
     pub(super) command: Vec<String>,
+    /// The entry point and command in its Dockerfile.
+    built_command: String,
     /// The ports inside the container that the Compose file or the Dockerfile names.
     pub(super) ports: Vec<u16>,
     /// The number of services on which it depends.
@@ -91,10 +96,13 @@ impl Service {
             image_names: image.into_iter().chain(base).map(short_name).collect(),
             ports: listed
                 .filter_map(|port| port.rsplit(':').next()?.split(['/', '-']).next()?.parse().ok())
+                .filter(|port| *port != SSH_PORT)
+                .unique()
                 .collect(),
             dependency_count: dependencies
                 .as_object()
                 .map_or(list(dependencies).len(), |all| all.len()),
+            built_command: starts.clone(),
             text: [command.join(" "), starts]
                 .into_iter()
                 .chain(variables)
@@ -112,6 +120,15 @@ impl Service {
             .first()
             .filter(|word| !word.starts_with('-') && !word.ends_with(".conf"))?;
         first.rsplit('/').next()
+    }
+
+    /// Returns the script that its Dockerfile starts, if the Compose file sets no command.
+    pub(super) fn built_script(&self) -> Option<&str> {
+        let first = self
+            .built_command
+            .split([' ', '"', '[', ']', ','])
+            .find(|word| !word.is_empty())?;
+        (self.command.is_empty() && first.ends_with("sh")).then_some(first)
     }
 
     /// Returns true if its command, its Dockerfile or one of its scripts runs one of these programs with a flag or a

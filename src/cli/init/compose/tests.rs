@@ -130,6 +130,52 @@ fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
 }
 
 #[test]
+fn only_the_servers_with_data_get_clients() {
+    let files = [
+        ("Dockerfile", "FROM redis:7\nCOPY form.sh /\nENTRYPOINT [\"/form.sh\"]"),
+        ("form.sh", "redis-cli --cluster create r:6379"),
+    ];
+    for (services, expected) in [
+        (
+            " {m1: &m {image: minio, command: server /data}, m2: *m}",
+            "minio m1:9000 m2:9000",
+        ),
+        (" {r: {image: redis, scale: 3}, former: {build: .}}", "redis r:6379"),
+        (
+            " {r: {image: redis}, s: {image: redis-sentinel, scale: 3}}",
+            "redis r:6379; sentinel s:26379",
+        ),
+    ] {
+        assert_eq!(init(services, &files, &Choices::default()).expect(services).0, expected);
+    }
+}
+
+#[test]
+fn asks_if_the_nodes_or_the_port_are_unclear() {
+    let own_ports = " {n1: {image: x, expose: [7001, 8001]}, n2: {image: x, expose: [7002, 8002]}}";
+    for (services, question) in [
+        (
+            " {control: &h {image: x, expose: [22]}, n1: *h, n2: *h}",
+            "at which port \"n1\"",
+        ),
+        (
+            " {gateway: &h {image: x, expose: [80]}, n1: *h, n2: *h}",
+            "with --services",
+        ),
+        (own_ports, "the ports 7001, 8001"),
+    ] {
+        let error = init(services, &[], &Choices::default()).expect_err(services);
+        assert!(error.contains(question), "{error}");
+    }
+
+    let choices = Choices {
+        services: &[],
+        port: Some(8001),
+    };
+    assert_eq!(init(own_ports, &[], &choices).expect("a port").0, "? n1:8001 n2:8002");
+}
+
+#[test]
 fn the_name_mentions_sentinels_only_if_there_are_some() {
     let (without, _) = SENTINELS.split_once("\n  watcher").expect("a sentinel");
     for (services, name) in [(SENTINELS, "Redis with Sentinel"), (without, "Redis")] {

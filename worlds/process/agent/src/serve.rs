@@ -421,7 +421,7 @@ fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
         .args(["--pdeathsig", "KILL", "--"])
         .args(job.words)
         .envs(job.variables);
-    if let Some(directory) = job.directory {
+    if let Some(directory) = job.image_options.working_directory.or(job.directory) {
         command.current_dir(directory);
     }
     Ok((

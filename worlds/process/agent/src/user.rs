@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -138,10 +138,22 @@ pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
         return Ok(());
     };
     let is_foreign = || fs::metadata(data).is_ok_and(|metadata| metadata.uid() != ids.user);
-    // An entry point that starts as root gives the data to the store's user itself.
     let is_image_root = job.image.is_some() && ids.user == 0;
+    if is_image_root && ids.can_be_taken() && !is_foreign() {
+        open_to_any_user(Path::new(data)).map_err(with_context(format_args!("change the mode of {data:?}")))?;
+    }
     if !is_image_root && ids.can_be_taken() && (is_thorough || is_foreign()) {
         change_owner(Path::new(data), ids).map_err(with_context(format_args!("change the owner of {data:?}")))?;
+    }
+    Ok(())
+}
+
+/// An entry point that starts as root may switch to any user, without giving it the data directory. Other users of this
+/// machine gain nothing, because a directory above keeps them out.
+fn open_to_any_user(data: &Path) -> io::Result<()> {
+    let is_closed = |directory: &Path| fs::metadata(directory).is_ok_and(|metadata| metadata.mode() & 0o011 == 0);
+    if data.is_dir() && data.ancestors().skip(1).any(is_closed) {
+        fs::set_permissions(data, fs::Permissions::from_mode(0o777))?;
     }
     Ok(())
 }

@@ -9,6 +9,9 @@ const LAST_LINES: usize = 5;
 /// JVM log their whole shutdown after it.
 const LINES_AFTER_MAX: usize = 100;
 
+/// Maximum number of lines of a stack trace.
+const TRACE_LINES_MAX: usize = 40;
+
 /// Maximum number of characters of a line.
 const LINE_MAX: usize = 300;
 
@@ -31,6 +34,25 @@ pub(super) fn crash_cause(log: &str) -> String {
         Some((_, cause)) => format!("{cause}; its last line: {last}"),
         None => last,
     }
+}
+
+/// Returns the last stack trace in a log with the lines just before it, or else the last lines of the log.
+pub fn stack_trace(log: &str) -> Vec<String> {
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    let start = (0..lines.len()).rfind(|index| exception(&lines[*index..]).is_some());
+    let start = start.map_or(lines.len().saturating_sub(3 * LAST_LINES), |start| {
+        start.saturating_sub(2)
+    });
+
+    // Python prints the innermost frame last, and a server may have survived the exception, so the end matters too.
+    let mut shown = lines[start..].to_vec();
+    if shown.len() > TRACE_LINES_MAX {
+        shown.splice(TRACE_LINES_MAX - 2 * LAST_LINES..=shown.len() - 2 * LAST_LINES, ["..."]);
+    }
+    shown
+        .iter()
+        .map(|line| line.replace('\t', "    ").chars().take(LINE_MAX).collect())
+        .collect()
 }
 
 /// Returns the message of the exception or panic that begins at the first of `lines`, and the lines after that message.

@@ -218,12 +218,28 @@ impl ClusterNetwork {
             return effect;
         };
         let (processes, run_dir) = (lock(&self.processes).clone(), self.layout.config.run_dir.clone());
-        let scan = move || unix_sockets::shared(&processes, &std::path::absolute(&run_dir).unwrap_or(run_dir));
+        let pairs = self.faults.with(fault, nodes, |active| {
+            Vec::from_iter(active.state.pairs.iter().copied())
+        });
+        let cut = pairs.filter(|_| degradation(fault).is_none());
+        let scan = move || {
+            let sockets = unix_sockets::shared(&processes, &std::path::absolute(&run_dir).unwrap_or(run_dir));
+            let connection = cut.and_then(|cut| unix_sockets::connection(&processes, &sockets, &cut));
+            (sockets, connection)
+        };
+
         // The harness has reported a panic of the scan.
-        let sockets = harness
+        let (sockets, connection) = harness
             .spawn_blocking("the scan of sockets", scan)
             .await
             .unwrap_or_default();
+        if let Some(connection) = connection {
+            let path = format!("{connection}; make the nodes use the network");
+            self.faults
+                .with(fault, nodes, |active| active.state.bypass = Bypass::Found(path.clone()));
+            return unverified(&path);
+        }
+
         paths.extend(sockets.iter().map(|path| format!("the Unix socket {}", path.display())));
         match paths.is_empty() {
             true => effect,
@@ -262,6 +278,7 @@ impl ClusterNetwork {
         let at = &self.layout.addresses;
         let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
         let path = bypass::find(&sockets, &pairs, ports);
+        let path = path.map(|path| format!("{path}; use --network private to cut all traffic"));
         self.faults.with(fault, nodes, |active| {
             active.state.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found)
         });
@@ -285,7 +302,7 @@ fn impairment(effect: Option<LinkEffect>) -> Impairment {
 }
 
 fn unverified(path: &str) -> Effect {
-    Effect::NotYet(format!("unverified: {path}; use --network private to cut all traffic"))
+    Effect::NotYet(format!("unverified: {path}"))
 }
 
 impl LinkFault {

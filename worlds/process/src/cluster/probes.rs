@@ -56,6 +56,19 @@ impl Probe {
     }
 }
 
+/// What one node says about the leader.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaderAnswer {
+    /// It says that it leads, without a name.
+    Itself,
+    /// It names this node.
+    Names(NodeId),
+    /// It names no node, for this reason.
+    Unknown(String),
+}
+
 /// The failure of a probe.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProbeError {
@@ -196,23 +209,28 @@ impl Probes {
     /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
     pub(super) async fn named_leader(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
         let named = self.ask_for_leader(file, asked).await;
-        named.inspect_err(|error| self.log_leader_error(asked, error)).ok()?
+        match named.inspect_err(|error| self.log_leader_error(asked, error)).ok()? {
+            LeaderAnswer::Itself => Some(asked),
+            LeaderAnswer::Names(node) => Some(node),
+            LeaderAnswer::Unknown(_) => None,
+        }
     }
 
     /// Like [`Probes::named_leader`], but says why there is no answer.
-    async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<Option<NodeId>, ProbeError> {
+    pub(super) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
         let output = self.run(file, Probe::Leader, asked).await?;
         let word = output.split_whitespace().next().unwrap_or_default();
         let lowercase = word.to_ascii_lowercase();
         if IS_LEADER.contains(&lowercase.as_str()) {
-            return Ok(Some(asked));
+            return Ok(LeaderAnswer::Itself);
         }
 
         match self.commands.launcher.node_named(word) {
             None if !NAMES_NO_NODE.contains(&lowercase.as_str()) => {
                 Err(ProbeError::UnknownNode(excerpt(word.as_bytes())))
             }
-            node => Ok(node),
+            None => Ok(LeaderAnswer::Unknown(format!("its answer is {word:?}"))),
+            Some(node) => Ok(LeaderAnswer::Names(node)),
         }
     }
 

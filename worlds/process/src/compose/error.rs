@@ -55,7 +55,9 @@ pub(super) enum ComposeError {
     },
     #[error("volumes.{0} is external, and a test must not change it; remove `external` in the Compose file")]
     ExternalVolume(String),
-    #[error("the Compose file has no active service {0:?}; correct `services`")]
+    #[error(
+        "the Compose file has no active service {0:?}; correct `services`, or activate its profile with COMPOSE_PROFILES"
+    )]
     UnknownService(String),
     #[error("the service {0:?} has replicas; list them in `services` as \"{0}-1\", \"{0}-2\" and so on")]
     UnlistedReplicas(String),

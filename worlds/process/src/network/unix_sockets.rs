@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tribunal_history::NodeId;
 
@@ -12,13 +13,13 @@ use crate::children::Process;
 /// The flags of a listening socket in `/proc/net/unix` (`__SO_ACCEPTCON`).
 const LISTENING: &str = "00010000";
 
+/// Number of looks at the connections, since one may last only as long as a request.
+const SAMPLES: usize = 50;
+
 /// Returns the sockets on which a node listens, and which another node can reach. Each node must have a network
 /// namespace of its own. Sockets under `run_dir` are left out, because each node is told only its own directory there.
 pub(crate) fn shared(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTreeSet<PathBuf> {
-    // The last descendant has the mounts of the node's program.
-    let program = |root: &Process| root.descendants().last().unwrap_or(root).state();
-    let programs = nodes.values().filter_map(program);
-    let views: Vec<PathBuf> = programs.map(|state| format!("/proc/{}", state.pid).into()).collect();
+    let views: Vec<PathBuf> = nodes.values().filter_map(view).collect();
     let mut shared = BTreeSet::new();
     for own in &views {
         // A node that has exited has no sockets.
@@ -35,6 +36,52 @@ pub(crate) fn shared(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTree
         }
     }
     shared
+}
+
+/// Looks for a connection to one of the `shared` sockets between a pair of nodes, and describes it.
+pub(crate) fn connection(
+    nodes: &BTreeMap<NodeId, Process>,
+    shared: &BTreeSet<PathBuf>,
+    pairs: &[(NodeId, NodeId)],
+) -> Option<String> {
+    shared.first()?;
+    let views = BTreeMap::from_iter(nodes.iter().filter_map(|(node, root)| Some((*node, view(root)?))));
+
+    (0..SAMPLES).find_map(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        let tables = BTreeMap::from_iter(
+            views
+                .iter()
+                .map(|(node, view)| (node, fs::read_to_string(view.join("net/unix")).unwrap_or_default())),
+        );
+
+        // The kernel lists the accepted end of a connection, with its path, in the namespace of the node that connected.
+        pairs
+            .iter()
+            .flat_map(|&(a, b)| [(a, b), (b, a)])
+            .find_map(|(client, server)| {
+                let of_client = tables.get(&client)?;
+                let mut listeners = tables
+                    .get(&server)?
+                    .lines()
+                    .filter_map(listening_path)
+                    .filter(|path| shared.contains(*path));
+                let path = listeners.find(|path| {
+                    let is_own = of_client.lines().filter_map(listening_path).any(|own| own == *path);
+                    !is_own && of_client.contains(&format!(" {}\n", path.display()))
+                })?;
+                Some(format!(
+                    "{client} is connected to {server} through the Unix socket {}",
+                    path.display()
+                ))
+            })
+    })
+}
+
+/// Returns the directory in `/proc` of a node's last descendant, which has the mounts of the node's program.
+fn view(root: &Process) -> Option<PathBuf> {
+    let state = root.descendants().last().unwrap_or(root).state()?;
+    Some(format!("/proc/{}", state.pid).into())
 }
 
 fn listening_path(line: &str) -> Option<&Path> {

@@ -295,7 +295,7 @@ fn with_options(path: &Path, text: &str) -> Result<String, SystemFileError> {
 }
 
 fn unreadable(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
-    let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME --lang python`");
+    let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME`");
     SystemFileError::at(path, "", 0, message)
 }
 

@@ -1,0 +1,343 @@
+//! Findings for a node that crashed, and for a cluster that did not recover.
+//!
+//! No operation has a wrong result in such a failure, so its evidence is elsewhere: in the fault before it, the errors
+//! of the clients, and the logs. The context of the finding has a sentence, and then excerpts of the logs. Each excerpt
+//! follows an empty line, and starts with its heading.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
+
+use tribunal_history::operation::pair;
+use tribunal_history::{
+    AnomalyClass, Ending, Event, Finding, NodeEvent, NodeId, NodeState, Operation, Outcome, Phase, Property, Report,
+    log,
+};
+
+use crate::html::log_text::{Level, ShortLine};
+use crate::html::logs::node_log;
+use crate::words::{self, moment, plural};
+
+const NO_CRASH: &str = "no-crash";
+const RECOVERY: &str = "progress-after-heal";
+const FOLLOWERS: &str = "followers";
+
+/// Maximum number of different crashes that get a finding.
+const CRASHES_MAX: usize = 5;
+
+/// Number of lines before an exit in which its stack trace can start. Go prints every goroutine.
+const TAIL_LINES_MAX: usize = 5_000;
+
+/// Maximum number of kinds of line that are counted in one log.
+const KINDS_MAX: usize = 10_000;
+
+/// Number of occurrences from which a line recurs, and the number of such lines that are shown.
+const RECURRENCES_MIN: u64 = 3;
+const RECURRING_SHOWN: usize = 6;
+
+/// Maximum length of a quoted line or error, in characters.
+const QUOTE_CHARS_MAX: usize = 300;
+
+/// Returns true for a finding from [`add_findings`]. It only explains a property that has failed without it.
+pub fn is_outage(finding: &Finding) -> bool {
+    [NO_CRASH, RECOVERY, FOLLOWERS].contains(&finding.property.as_str())
+}
+
+/// Adds the findings to the report of the run in `dir`. `stack_trace` selects the lines of a log that explain an exit.
+pub fn add_findings(report: &mut Report, events: &[Event], dir: &Path, stack_trace: fn(&str) -> Vec<String>) {
+    let failed = |id| {
+        report
+            .properties
+            .iter()
+            .find(|property| property.id == id && property.verdict == Outcome::Fail)
+    };
+
+    // A crash also explains a failed recovery.
+    let Some(property) = failed(NO_CRASH).or(failed(RECOVERY)).or(failed(FOLLOWERS)) else {
+        return;
+    };
+    let run = FailedRun {
+        report,
+        events,
+        // The checker has already reported a history that cannot be paired.
+        operations: pair(events).unwrap_or_default(),
+        dir,
+    };
+    if property.id != NO_CRASH {
+        let finding = run.failed_recovery(property);
+        return report.findings.push(finding);
+    }
+
+    // As in the headline, only a violated invariant comes before a crash.
+    let crashes = run.crashes(property, stack_trace);
+    let index = report
+        .findings
+        .iter()
+        .take_while(|finding| finding.class == AnomalyClass::BrokenPromise)
+        .count();
+    report.findings.splice(index..index, crashes);
+}
+
+/// Adds an excerpt to the context of a finding, unless it has no lines.
+pub fn add_excerpt(finding: &mut Finding, heading: &str, lines: &[String]) {
+    if !lines.is_empty() {
+        finding.context += &format!("\n\n{heading}\n{}", lines.join("\n"));
+    }
+}
+
+/// Splits the context of a finding into its sentences, and the heading and text of each excerpt.
+pub(crate) fn split_context(finding: &Finding) -> (&str, Vec<(&str, &str)>) {
+    if finding.class != AnomalyClass::BrokenPromise {
+        return (&finding.context, Vec::new());
+    }
+    let mut parts = finding.context.split("\n\n");
+    let sentences = parts.next().unwrap_or_default();
+    (
+        sentences,
+        parts.map(|part| part.split_once('\n').unwrap_or((part, ""))).collect(),
+    )
+}
+
+struct FailedRun<'a> {
+    report: &'a Report,
+    events: &'a [Event],
+    operations: Vec<Operation>,
+    dir: &'a Path,
+}
+
+/// The lines of one kind in one node's log.
+struct Recurrence {
+    first_ns: u64,
+    count: u64,
+    last: log::LogLine,
+}
+
+impl FailedRun<'_> {
+    fn node_events(&self, state: NodeState) -> impl Iterator<Item = &NodeEvent> {
+        self.events.iter().filter_map(move |event| match event {
+            Event::Node(event) if event.state == state => Some(event),
+            _ => None,
+        })
+    }
+
+    /// Returns a finding for the first exit with each message.
+    fn crashes(&self, property: &Property, stack_trace: fn(&str) -> Vec<String>) -> Vec<Finding> {
+        let mut kinds = BTreeSet::new();
+        let exits = self.node_events(NodeState::Exited).filter(|exit| {
+            // The property leaves out the exits that were expected.
+            let message = exit.detail.rsplit(": ").next().unwrap_or_default();
+            property.detail.contains(message) && kinds.insert(log::kind(&exit.detail))
+        });
+
+        let findings = exits.take(CRASHES_MAX).map(|exit| {
+            let sentence = format!(
+                "{} crashed at {} with {}.",
+                exit.node,
+                moment(exit.time_ns),
+                exit.detail.trim_end_matches('.')
+            );
+            let mut finding = self.finding(property, sentence, exit.time_ns, &[exit.node].into());
+            add_excerpt(
+                &mut finding,
+                &format!("The last output of {}", exit.node),
+                &stack_trace(&self.output_before(exit)),
+            );
+            finding
+        });
+        findings.collect()
+    }
+
+    /// Returns the end of the output of the process that exited. Its last lines may be stamped after the exit.
+    fn output_before(&self, exit: &NodeEvent) -> String {
+        let starts = || {
+            self.node_events(NodeState::Started)
+                .filter(|start| start.node == exit.node)
+        };
+        let from_ns = starts()
+            .filter(|start| start.seq < exit.seq)
+            .last()
+            .map_or(0, |start| start.time_ns);
+        let to_ns = starts()
+            .find(|start| start.seq > exit.seq)
+            .map_or(u64::MAX, |start| start.time_ns);
+
+        let mut tail = VecDeque::new();
+        for line in node_log(self.dir, exit.node).filter(|line| (from_ns..to_ns).contains(&line.time_ns)) {
+            if tail.len() == TAIL_LINES_MAX {
+                tail.pop_front();
+            }
+            tail.push_back(line.text);
+        }
+        Vec::from(tail).join("\n")
+    }
+
+    fn failed_recovery(&self, property: &Property) -> Finding {
+        let healed_ns = self.events.iter().find_map(|event| match event {
+            Event::Phase(event) if event.phase == Phase::Liveness => Some(event.time_ns),
+            _ => None,
+        });
+        let healed_ns = healed_ns.unwrap_or(0);
+
+        // A node may still serve reads while its writes fail, so each function counts separately.
+        let mut last_success: BTreeMap<(NodeId, &str), u64> = BTreeMap::new();
+        for operation in self
+            .operations
+            .iter()
+            .filter(|operation| operation.ending == Ending::Ok)
+        {
+            last_success.insert((operation.node, &operation.function), operation.invoked_ns);
+        }
+        let late = self
+            .operations
+            .iter()
+            .filter(|operation| operation.invoked_ns >= healed_ns);
+        let stuck = late.map(|operation| {
+            (
+                last_success
+                    .get(&(operation.node, &*operation.function))
+                    .copied()
+                    .unwrap_or(0),
+                operation.node,
+            )
+        });
+        let stuck = BTreeSet::from_iter(stuck.filter(|(success_ns, _)| *success_ns < healed_ns));
+        let began_ns = stuck
+            .last()
+            .map(|(success_ns, _)| *success_ns)
+            .filter(|ns| *ns > 0 && property.id == RECOVERY);
+
+        let mut sentence = format!("The cluster did not recover after the faults: {}.", property.detail);
+        sentence.extend(began_ns.map(|ns| format!(" The outage began at {}.", moment(ns))));
+
+        // The fault that ends the last successful request is recorded just after it.
+        let first_failure = |ns| {
+            self.operations
+                .iter()
+                .filter(|one| one.invoked_ns > ns && stuck.iter().any(|(_, node)| *node == one.node))
+                .find(|one| one.ending != Ending::Ok)?
+                .completed_ns
+        };
+        let time_ns = began_ns.and_then(first_failure).unwrap_or(healed_ns);
+        let mut finding = self.finding(
+            property,
+            sentence,
+            time_ns,
+            &stuck.iter().map(|(_, node)| *node).collect(),
+        );
+
+        // One node can be damaged long before the cluster needs it, so any line counts that a healthy cluster did not log.
+        let healthy_until_ns = self.report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
+        let lines = self.recurring_lines(healthy_until_ns.min(began_ns.unwrap_or(healed_ns)), healed_ns);
+        add_excerpt(&mut finding, "Log lines that are new and keep recurring", &lines);
+        finding
+    }
+
+    /// Creates a finding with the fault before it, and the errors of the clients of `nodes` after it.
+    fn finding(&self, property: &Property, sentence: String, time_ns: u64, nodes: &BTreeSet<NodeId>) -> Finding {
+        let before = self.report.faults.iter().filter(|fault| fault.start_ns <= time_ns);
+        let mut context = match before.max_by_key(|fault| fault.start_ns) {
+            Some(fault) => {
+                let end = fault.stop_ns.map_or_else(|| "the end".to_owned(), moment);
+                format!(
+                    "The last fault before that was {}, from {} to {end}.",
+                    words::fault(fault),
+                    moment(fault.start_ns)
+                )
+            }
+            None => "No fault had been injected yet.".to_owned(),
+        };
+
+        let mut errors: BTreeMap<String, (u64, &str)> = BTreeMap::new();
+        let later = self
+            .operations
+            .iter()
+            .filter(|operation| operation.completed_ns >= Some(time_ns));
+        let later = later.filter(|operation| nodes.is_empty() || nodes.contains(&operation.node));
+        for cause in later.filter_map(|operation| operation.cause.as_ref()) {
+            errors.entry(log::kind(&cause.text)).or_insert((0, &cause.text)).0 += 1;
+        }
+        if let Some((count, text)) = errors.into_values().max() {
+            context += &format!(
+                " The most common client error since then ({}): {}",
+                plural(count, "time"),
+                quote(text)
+            );
+        }
+
+        Finding {
+            context,
+            time_ns,
+            ..Finding::new(&property.id, AnomalyClass::BrokenPromise, sentence)
+        }
+    }
+
+    /// Returns the kinds of line that first appeared at `from_ns` or later, and still did well after the faults. Errors
+    /// come first, and then the most frequent lines.
+    fn recurring_lines(&self, from_ns: u64, healed_ns: u64) -> Vec<String> {
+        let start_ns = self
+            .operations
+            .iter()
+            .find(|one| one.ending == Ending::Ok)
+            .map_or(0, |one| one.invoked_ns);
+        let end_ns = self
+            .operations
+            .iter()
+            .filter_map(|one| one.completed_ns)
+            .max()
+            .unwrap_or(healed_ns)
+            .max(healed_ns);
+        let recent_ns = healed_ns + (end_ns - healed_ns) / 4;
+
+        let mut recurring = Vec::new();
+        for node in BTreeSet::from_iter(self.node_events(NodeState::Started).map(|start| start.node)) {
+            let mut kinds: BTreeMap<String, Recurrence> = BTreeMap::new();
+            for line in node_log(self.dir, node).filter(|line| line.time_ns >= start_ns) {
+                let kind = log::kind(&line.text);
+                if let Some(known) = kinds.get_mut(&kind) {
+                    known.count += 1;
+                    known.last = line;
+                } else if kinds.len() < KINDS_MAX && kind.contains(char::is_alphabetic) {
+                    kinds.insert(
+                        kind,
+                        Recurrence {
+                            first_ns: line.time_ns,
+                            count: 1,
+                            last: line,
+                        },
+                    );
+                }
+            }
+            kinds.retain(|_, lines| {
+                lines.first_ns >= from_ns && lines.last.time_ns >= recent_ns && lines.count >= RECURRENCES_MIN
+            });
+            recurring.extend(kinds);
+        }
+
+        recurring.sort_by_cached_key(|(kind, lines)| {
+            let is_error = ShortLine::of(&lines.last.text).level == Level::Error
+                || ["error", "fail", "panic", "exception"]
+                    .iter()
+                    .any(|word| kind.to_lowercase().contains(word));
+            Reverse((is_error, lines.count))
+        });
+        let mut shown = BTreeSet::new();
+        let distinct = recurring
+            .iter()
+            .filter(|(kind, _)| shown.insert(kind))
+            .take(RECURRING_SHOWN);
+        let described = distinct.map(|(_, Recurrence { first_ns, count, last })| {
+            let text = quote(&ShortLine::of(&last.text).text);
+            format!(
+                "{}, {} since {}: {text}",
+                last.node,
+                plural(*count, "time"),
+                moment(*first_ns)
+            )
+        });
+        described.collect()
+    }
+}
+
+fn quote(text: &str) -> String {
+    words::clip(&text.replace('\n', " "), QUOTE_CHARS_MAX)
+}
