@@ -84,7 +84,15 @@ impl<E: Env> Node<E> {
     /// Answers a follower that forwarded a change, which is not forwarded again.
     pub(super) async fn change_for_peer(&self, forwarded: ForwardedChange) -> ChangeResponse {
         let deadline = self.now() + Duration::from_millis(forwarded.within_ms);
-        match self.change_here(&forwarded.change, deadline).await {
+        let began = self.now();
+        let attempt = loop {
+            match self.change_here(&forwarded.change, deadline).await {
+                Attempt::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
+                attempt => break attempt,
+            }
+        };
+
+        match attempt {
             Attempt::Changed(changed) => ChangeResponse::Changed(changed),
             Attempt::NotAppended => ChangeResponse::NotAppended,
             Attempt::Failed(error) => ChangeResponse::Failed {

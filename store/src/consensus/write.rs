@@ -100,7 +100,7 @@ impl<E: Env> Node<E> {
     /// Answers a follower that forwarded a command, which is not forwarded again.
     pub(super) async fn propose_for_peer(&self, context: Context, proposal: Proposal) -> ProposeResponse {
         let proposed = match self.inner.waiting.enter(&proposal) {
-            Ok(_waits) => self.propose_here(&proposal, self.deadline(context)).await,
+            Ok(_waits) => self.propose_forwarded(&proposal, self.deadline(context)).await,
             Err(error) => Attempt::Failed(error),
         };
         match proposed {
@@ -122,6 +122,24 @@ impl<E: Env> Node<E> {
                 text: error.text,
             },
         }
+    }
+
+    async fn propose_forwarded(&self, proposal: &Proposal, deadline: Duration) -> Attempt {
+        let began = self.now();
+        loop {
+            match self.propose_here(proposal, deadline).await {
+                Attempt::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
+                attempt => return attempt,
+            }
+        }
+    }
+
+    /// Pauses, and returns true if the leader should try again to append a forwarded request that arrived at `began`.
+    ///
+    /// openraft rejects writes once the last heartbeat that a quorum has answered is an election timeout old. With long
+    /// round trips, that is true most of the time, and a follower that tries once in each round trip can miss every gap.
+    pub(super) async fn wait_for_quorum_contact(&self, began: Duration, deadline: Duration) -> bool {
+        self.leader() == Some(self.id()) && self.pause(deadline.min(began + self.inner.settings.election)).await
     }
 
     async fn propose_here(&self, proposal: &Proposal, deadline: Duration) -> Attempt {

@@ -102,7 +102,12 @@ fn open_pair(
     if let Some(path) = private {
         let unfit = || invalid(format_args!("{path} has no private key in PEM for {algorithm:?}"));
         let der = PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| unfit())?;
-        let parsed = any_supported_type(&der).map_err(|_| unfit())?;
+        let unsupported = |_| {
+            invalid(format_args!(
+                "{path} has an unsupported key; RSA needs 2,048 to 4,096 bits, and ECDSA P-256 or P-384"
+            ))
+        };
+        let parsed = any_supported_type(&der).map_err(unsupported)?;
         parsed.choose_scheme(&[scheme]).ok_or_else(unfit)?;
         key = parsed.public_key().and_then(|info| key_in(&info));
         private_key = Some(der);

@@ -85,7 +85,10 @@ pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> 
         a: 0,
         b: 0,
     };
-    let plan = Plan::draw(&mut seeded(seed, 0, stream));
+    run_plan(&Plan::draw(&mut seeded(seed, 0, stream)), seed, defects, timing_defect)
+}
+
+fn run_plan(plan: &Plan, seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> Result<Outcome, String> {
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
         spares: 0,
@@ -107,7 +110,7 @@ pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> 
     let simulator = simulation.world();
     let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
     world.lifecycles.plant(timing_defect);
-    let ended = simulation.run_until(TIME_LIMIT, scenario(&world, &plan));
+    let ended = simulation.run_until(TIME_LIMIT, scenario(&world, plan));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
     let invariants = world.audited().findings.into_iter().map(|finding| finding.sentence);
@@ -292,6 +295,30 @@ mod tests {
         for seed in 1..=8 {
             let outcome = run(seed, Defects::new(), None).expect("runs");
             assert_eq!(outcome.violations, [""; 0], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn every_write_succeeds_with_round_trips_just_below_the_election_timeout() {
+        for writer in 0..3 {
+            let plan = Plan {
+                nodes: 3,
+                bytes_per_second: 1 << 20,
+                latency: ELECTION * 9 / 10,
+                sync: None,
+                values: 5,
+                value_bytes: 1,
+                writer,
+                follower_lags: false,
+                has_short_log: false,
+                restarts_leader: false,
+            };
+            let outcome = run_plan(&plan, 1, Defects::new(), None).expect("runs");
+            assert_eq!(
+                (outcome.violations, outcome.written),
+                (Vec::new(), 5 + 3),
+                "through node {writer}"
+            );
         }
     }
 

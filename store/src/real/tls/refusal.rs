@@ -119,6 +119,9 @@ fn why(cause: &Error, side: Side) -> String {
     let flags = side.prefix();
     match cause {
         _ if is_x509_v1_error(cause) => format!("it shows {VERSION_1}"),
+        _ if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
+            "it shows the certificate of an authority; reissue it with basicConstraints=CA:FALSE".to_owned()
+        }
         Error::NoCertificatesPresented => {
             format!("it shows no certificate, and {flags}trusted-ca-file asks for one")
         }
