@@ -126,7 +126,7 @@ fn schema_validates_campaigns() {
     assert!(files.len() >= 5, "{files:?}");
     let mistakes = [
         "",
-        "[[runs]]\nseed = 1",
+        "[[runs]]\nurl = 'postgres://db'",
         "[[runs]]\nworld = ['moon']",
         "seeds = 'x'\n[[runs]]",
     ];

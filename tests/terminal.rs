@@ -297,7 +297,7 @@ fn a_guess_is_rejected_at_once_with_its_remedy() {
     for (line, expected) in [
         ("run store.toml", "use '--system store.toml'"),
         ("list", "one of: runs, workloads, faults,"),
-        ("init x", "one of: python, go, rust"),
+        ("completions", "one of: bash"),
         ("run --nemesis crash", "--nemesis kill --disk volatile"),
         (
             "run --nodes 1 --nemesis partition",

@@ -75,7 +75,7 @@ fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (Http, mpsc:
             while stream.read_line(&mut head).unwrap() > 2 {}
             let length = head
                 .lines()
-                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+                .find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
             stream.read_exact(&mut vec![0; length.unwrap_or(0)]).unwrap();
             // Not every test looks at the requests.
             let _ = sender.send(head);
@@ -207,7 +207,7 @@ async fn a_cas_sends_the_tag_of_the_expected_value() {
         );
     }
     assert!(!session.is_open());
-    let summary = |head: String| (head[..15].to_owned(), head.contains("if-match: \"tag\""));
+    let summary = |head: String| (head[..15].to_owned(), head.contains("If-Match: \"tag\""));
     let (get, put) = (
         ("GET /b/run-a-k ".to_owned(), false),
         ("PUT /b/run-a-k ".to_owned(), true),

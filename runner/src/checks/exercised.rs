@@ -70,7 +70,7 @@ pub(crate) fn unreachable_check(spec: &RunSpec) -> Option<Property> {
 /// Points out a client of registers without `cas`, the only function that tests atomicity. A run of the other functions
 /// is still linearizable, so the verdict would not show the difference.
 pub(crate) fn missing_cas(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
-    let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`";
+    let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`, or declare `register.cas`";
     (workload == "register" && !functions?.contains("cas"))
         .then(|| BuiltIn::CompareAndSet.property(Assessment::untested(reason)))
 }

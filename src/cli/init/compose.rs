@@ -119,11 +119,16 @@ fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<St
         let sources = ports.iter().map(|(_, source)| source).unique().join(", ");
         lines.push(format!("port: {numbers} ({sources})"));
     }
-    if roles[0].group.product.is_none() && (choices.services.is_empty() || choices.port.is_none()) {
-        lines.push(
-            "warning: this server is not a known one, so check its nodes and its port; --services and --port set them"
-                .to_owned(),
-        );
+    let main = &roles[0].group;
+    if main.product.is_none() && choices.port.is_none() {
+        lines.push("warning: the port of an unknown server is a guess; if it is wrong, pass --port".to_owned());
+    }
+    if main
+        .services
+        .iter()
+        .any(|service| service.mentions(&["--shardsvr", "--configsvr", "mongos"]))
+    {
+        lines.push("warning: the client tests one replica set, and does not support sharding or mongos".to_owned());
     }
 
     let nodes = roles

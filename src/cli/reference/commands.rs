@@ -97,7 +97,7 @@ impl<'a> Reference<'a> {
         text.extend(help::first_example(path).map(|line| format!("\n```sh\ntribunal {line}\n```\n")));
         let shared = arguments(command).map(|arg| self.place(arg)).unique().sorted();
         let shared = shared.filter(|place| *place != Some(path));
-        let shared = shared.map(|place| self.shared_flags(command, place)).join(", and ");
+        let shared = shared.map(|place| self.shared_flags(command, place)).join("; ");
         let own = || arguments(command).filter(|arg| self.place(arg) == Some(path));
         let heading_of = |arg| Arg::get_help_heading(arg).filter(|_| own().count() >= HEADINGS_MIN);
         let headings = own().map(heading_of).unique();
@@ -106,8 +106,7 @@ impl<'a> Reference<'a> {
             text += &flags(own().filter(|arg| heading_of(arg) == heading).map(row));
         }
         if !shared.is_empty() {
-            let also = if own().next().is_some() { "also takes" } else { "takes" };
-            text += &format!("\nIt {also} {shared}.\n");
+            text += &format!("\nAlso: {shared}.\n");
         }
         text
     }
@@ -122,7 +121,7 @@ impl<'a> Reference<'a> {
         let lacks = |arg: &&Arg| arguments(command).all(|own| name(own) != name(arg));
         let missing = self.rows_at(place).filter(lacks).map(name).collect_vec();
         match missing.len() {
-            count if taken.len() <= count + 5 => format!("{} as in {}", code(taken), link(other)),
+            count if taken.len() <= count + 5 => format!("{}'s {}", link(other), code(taken)),
             0 => format!("the other flags of {}", link(other)),
             _ => format!("the other flags of {}, except {}", link(other), code(missing)),
         }

@@ -79,6 +79,9 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
     if let Some(dir) = summary.failing.iter().find_map(|failing| failing.dir.as_deref()) {
         lines.push(format!("shrink: {} shrink {}", program(), shell_word(dir)));
     }
+    if summary.outcome == RunOutcome::Pass && words.iter().any(|word| word.starts_with("--defect=")) {
+        lines.push("the planted bug was not caught; try more seeds".to_owned());
+    }
     lines.push(format!("{}  {}", terminal::verdict(summary.outcome), sentence(summary)));
     lines.join("\n")
 }

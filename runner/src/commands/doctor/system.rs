@@ -518,7 +518,7 @@ impl SystemCheck<'_> {
             let later = probe.read_until(&read, staleness(self.file, workload), has_write);
             if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
                 bail!(
-                    "an acknowledged write is missing on {node}; does the store sync before it responds? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
+                    "an acknowledged write is missing on {node}; does the store sync before it responds, and replay its log before it serves reads? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
                 );
             }
         }

@@ -161,11 +161,13 @@ pub fn shrink_with(
     let (steps, triggers) = split(&causes);
     let command = match &failure {
         Some((_, dir)) => {
-// `tribunal rerun` takes the newest report, which must be this one and not that of a later try.
-let report = dir.join("report.json");
-std::fs::File::open(&report).and_then(|file| file.set_modified(std::time::SystemTime::now())).map_err(crate::output::RunError::write(report))?;
-super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?
-}
+            // `tribunal rerun` takes the newest report, which must be this one and not that of a later try.
+            let report = dir.join("report.json");
+            std::fs::File::open(&report)
+                .and_then(|file| file.set_modified(std::time::SystemTime::now()))
+                .map_err(crate::output::RunError::write(report))?;
+            super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?
+        }
         None => shrinker.test.command(),
     };
     Ok((!shrinker.is_interrupted).then_some(ShrinkResult {

@@ -126,7 +126,7 @@ pub(super) fn warning(nodes: &Group<'_>, login: Option<&Login<'_>>) -> Option<St
         )),
         None => login.map(|login| {
             format!(
-                "warning: the system file has a copy of the password of the user {}",
+                "warning: the system file has a copy of the password of the user {:?}",
                 login.user
             )
         }),

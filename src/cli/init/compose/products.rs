@@ -123,7 +123,11 @@ const PRODUCTS: [Product; 11] = [
         &["kafka", "cp-kafka", "cp-server"],
         &["kafka-server-start.sh"],
         9092,
-        &["KAFKA_ADVERTISED_LISTENERS", "KAFKA_CFG_ADVERTISED_LISTENERS"],
+        &[
+            "KAFKA_ADVERTISED_LISTENERS",
+            "KAFKA_CFG_ADVERTISED_LISTENERS",
+            "advertised.listeners",
+        ],
     ),
 ];
 
@@ -173,14 +177,15 @@ const HELPER_WORDS: [&str; 14] = [
 ];
 
 impl Product {
-    /// Returns the product whose program or image a service has.
+    /// Returns the product whose program, image or configuration a service has.
     pub(super) fn of(service: &Service) -> Option<&'static Self> {
         let program = service.program().unwrap_or_default();
         let by_program = PRODUCTS.iter().find(|product| product.programs.contains(&program));
         let by_image = |name: &String| PRODUCTS.iter().find(|product| product.images.contains(&name.as_str()));
         let product = by_program
             .or_else(|| service.image_names.iter().find_map(by_image))
-            .or_else(|| PRODUCTS.iter().find(|product| service.runs(product.programs)))?;
+            .or_else(|| PRODUCTS.iter().find(|product| service.runs(product.programs)))
+            .or_else(|| service.settings("log.dirs").next().and(by_image(&"kafka".to_owned())))?;
         let is_sentinel = service.mentions(&["--sentinel"])
             || service
                 .command

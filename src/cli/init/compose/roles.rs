@@ -34,6 +34,8 @@ pub(super) enum PlanError {
     SeveralPorts(String, String),
     #[error("{0} have the same image, but may have different jobs; name the nodes with --services")]
     MixedGroup(String),
+    #[error("--port: {0} is a port of this machine; name the one inside the containers, which is {1}")]
+    PublishedPort(u16, u16),
 }
 
 /// Services that run the same server.
@@ -253,6 +255,14 @@ fn client_port(
     let mut own = candidates(service);
 
     if let Some(port) = given {
+        if let Some((_, target)) = service
+            .published
+            .iter()
+            .find(|(published, _)| *published == port && !own.contains(&port))
+        {
+            return Err(PlanError::PublishedPort(port, *target));
+        }
+
         // Where each node has ports of its own, such as 8001 and 8002, `--port` names that of the first node.
         let of_first = candidates(group.services[0]);
         let index = of_first.iter().position(|other| *other == port);
@@ -264,7 +274,7 @@ fn client_port(
     }
 
     // Often only one of the nodes publishes its port.
-    let mut source = "the only one in the Compose file and the Dockerfile";
+    let mut source = "the only one that is published or exposed";
     if own.is_empty() {
         own = group
             .services

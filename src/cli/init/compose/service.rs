@@ -35,6 +35,8 @@ pub(super) struct Service {
     built_command: String,
     /// The ports inside the container that the Compose file or the Dockerfile names.
     pub(super) ports: Vec<u16>,
+    /// Each port of this machine that it publishes, with the port inside the container.
+    pub(super) published: Vec<(u16, u16)>,
     /// The number of services on which it depends.
     pub(super) dependency_count: usize,
     /// Its command, its variables, and the small files that it mounts or copies, in this order, without comments.
@@ -99,6 +101,7 @@ impl Service {
                 .filter(|port| *port != SSH_PORT)
                 .unique()
                 .collect(),
+            published: list(&settings["ports"]).iter().filter_map(published_port).collect(),
             dependency_count: dependencies
                 .as_object()
                 .map_or(list(dependencies).len(), |all| all.len()),
@@ -190,6 +193,14 @@ impl Service {
         keys.iter()
             .find_map(|key| Some((self.settings(key).find_map(port)?, *key)))
     }
+}
+
+fn published_port(entry: &Value) -> Option<(u16, u16)> {
+    let short = entry
+        .as_str()
+        .and_then(|text| text.rsplit(':').map(str::to_owned).next_tuple());
+    let (target, published) = short.unwrap_or_else(|| (text(&entry["target"]), text(&entry["published"])));
+    published.parse().ok().zip(target.parse().ok())
 }
 
 /// Returns the files that a service mounts. Of a mounted directory, those are the ones that its command names.

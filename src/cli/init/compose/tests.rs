@@ -173,6 +173,9 @@ fn asks_if_the_nodes_or_the_port_are_unclear() {
         port: Some(8001),
     };
     assert_eq!(init(own_ports, &[], &choices).expect("a port").0, "? n1:8001 n2:8002");
+
+    let error = init(" {n: {image: x, ports: ['8001:80']}}", &[], &choices).expect_err("a port of the host");
+    assert!(error.contains("which is 80"), "{error}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tribunal_clients::net::{Stream, Tls};
 use tribunal_clients::{ClientError, Dial};
 use tribunal_history::{CauseCode, NodeId};
-use tribunal_maelstrom::{Body, ErrorCode};
+use tribunal_maelstrom::{Body, ErrorCode, excerpt};
 use tribunal_workload::Failure;
 
 use super::Declaration;
@@ -54,7 +54,7 @@ pub(crate) struct DeclaredCluster {
     transcript: Mutex<Transcript>,
 }
 
-/// The first exchanges of a run. Of those with the same node, function, key and result, only the first is kept.
+/// The first exchanges of a run. A repetition is left out, unless the lines were taken in between.
 #[derive(Default)]
 struct Transcript {
     seen: BTreeSet<String>,
@@ -87,7 +87,12 @@ impl DeclaredCluster {
 
     /// Returns a line for each new exchange since the last call.
     pub(crate) fn take_transcript(&self) -> Vec<String> {
-        std::mem::take(&mut self.transcript.lock().unwrap_or_else(PoisonError::into_inner).unread)
+        let mut transcript = self.transcript.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = std::mem::take(&mut transcript.unread);
+        for line in &lines {
+            transcript.seen.remove(line);
+        }
+        lines
     }
 
     fn record(&self, identity: fmt::Arguments<'_>, line: fmt::Arguments<'_>) {
@@ -209,16 +214,14 @@ impl DeclaredClient {
 
         let exchanged = self.exchange(node, &request, deadline).await;
         let record = |response: &dyn fmt::Display, result: &dyn fmt::Display| {
-            let signature = function.signature;
-            self.cluster.record(
-                format_args!(
-                    "{node} {:?} {} {:?} {result}",
-                    signature.workload,
-                    signature.name,
-                    message.get("key")
-                ),
-                format_args!("{node}  {request}  ->  {response}  [{result}]"),
-            );
+            // The response to a probe often has counters, so only its result tells it from the one before.
+            let line = format_args!("{node}  {request}  ->  {response}  [{result}]");
+            match function.signature.workload {
+                Some(_) => self.cluster.record(line, line),
+                None => self
+                    .cluster
+                    .record(format_args!("{node} {} {result}", function.signature.name), line),
+            }
         };
         let response = exchanged.inspect_err(|failure| match failure {
             Failure::Deadline => record(&"no complete response in time", &"indeterminate"),
@@ -228,7 +231,13 @@ impl DeclaredClient {
 
         match function.classify(&response, &arguments) {
             Ok((kind, value)) => {
-                record(&response, &kind.name());
+                match function.signature.output {
+                    Output::Leader => record(
+                        &response,
+                        &format_args!("ok: {}", excerpt(value.to_string().as_bytes())),
+                    ),
+                    _ => record(&response, &kind.name()),
+                }
                 Ok((kind, value, response))
             }
             Err(unmatched) => {
