@@ -90,6 +90,24 @@ fn line_passes_correct_store_and_fails_broken_one() {
 }
 
 #[test]
+fn damaged_values_that_match_no_rule_do_not_pass() {
+    let Some(toy) = Toy::new("line") else { return };
+    toy.edit("server.py", "import sys", "import sys, random; random.seed(1)");
+    toy.edit(
+        "server.py",
+        "f\"VALUE {row[0]}\"",
+        "(f'VALUE {row[0]}' if random.random() < 0.5 else 'VALUE')",
+    );
+
+    let properties = toy.run(3, " --liveness-bound 5s").properties;
+    let rules = properties
+        .iter()
+        .find(|property| property.id == "response-rules")
+        .expect("the property");
+    assert_eq!(rules.verdict, tribunal_history::Outcome::Fail, "{rules:?}");
+}
+
+#[test]
 fn doctor_shows_exchanges_and_notices_data_outside_the_data_directory() {
     let Some(toy) = Toy::new("http") else { return };
     toy.edit("store.toml", "count = 3", "count = 1");

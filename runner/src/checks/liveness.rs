@@ -84,7 +84,8 @@ fn excuse_slow_machine(
     events: &[Event],
     load: &MachineLoad,
 ) -> Property {
-    if property.verdict != Outcome::Fail {
+    // No load explains why a node that has crashed does not serve.
+    if property.verdict != Outcome::Fail || !seen.unexpected_exits.is_empty() {
         return property;
     }
     let begin_of = |wanted: &dyn Fn(Phase) -> bool| {

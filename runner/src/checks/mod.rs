@@ -11,6 +11,7 @@ pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod observations;
 pub mod replica_dumps;
+mod response_rules;
 pub(crate) mod run;
 pub(crate) mod servers;
 pub mod streamed;

@@ -113,6 +113,9 @@ impl FinishedRun<'_> {
         properties.push(tested(ok, spec.checks.ok_min));
         properties.extend(not_exercised.or_else(|| exercised::unreachable_check(spec)));
         properties.extend(exercised::missing_cas(spec.clients.workload.name(), spec.functions()));
+        if spec.system.has_declared_client {
+            properties.extend(super::response_rules::property(checked.events, &checked.counts));
+        }
         if self.seen.started {
             properties.extend(account.properties());
             properties.push(self.concurrency(checked));

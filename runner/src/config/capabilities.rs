@@ -168,6 +168,8 @@ pub(crate) struct SystemTraits {
     pub protocol: Protocol,
     /// True if a system file names the client. It then lists its functions, and may break the client protocol.
     pub has_configured_client: bool,
+    /// True if the system file declares that client, which then needs no process.
+    pub has_declared_client: bool,
     /// The client, if it is a built-in one that uses messages.
     pub built_in_client: Option<ClientChoice>,
     /// The names that n1, n2 and so on have outside of Tribunal, if any.
@@ -226,6 +228,7 @@ impl SystemTraits {
             program: None,
             protocol: Protocol::Etcd,
             has_configured_client: false,
+            has_declared_client: false,
             built_in_client: None,
             node_names: Vec::new(),
             functions: BTreeMap::new(),

@@ -395,7 +395,7 @@ impl<'a, W: World> Phases<'a, W> {
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
     /// clients are ready at once.
     async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
-        if !self.spec.system.has_configured_client {
+        if !self.spec.system.has_configured_client || self.spec.system.has_declared_client {
             return;
         }
         let clock = self.world.env().clock();

@@ -43,6 +43,7 @@ built_in! {
     EnoughOperations: Coverage, "enough-operations", "Enough operations";
     EveryFunction: Coverage, "operations", "Each kind of operation succeeded";
     CompareAndSet: Coverage, "compare-and-set", "Compare-and-set was tested";
+    ResponseRules: Coverage, "response-rules", "The client's rules cover the responses to reads";
     Swaps: Coverage, "swaps", "Conditional writes succeeded";
     Ranges: Coverage, "ranges", "Ranges were read";
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";

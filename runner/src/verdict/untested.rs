@@ -87,6 +87,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
 
     let never_required = [
         (BuiltIn::CompareAndSet, "compare-and-set"),
+        (BuiltIn::ResponseRules, "reads that match no rule"),
         (BuiltIn::BareQuorum, "recovery by a bare quorum"),
         (BuiltIn::Followers, "the followers"),
         (BuiltIn::PrivateNetwork, "the private network"),

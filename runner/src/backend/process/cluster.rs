@@ -103,6 +103,7 @@ async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl 
         let waits = cluster.map_or_else(CpuWaits::new, Cluster::cpu_waits);
         run.load.sample(nanos(run.recorder.elapsed()), waits);
     };
+    let mut has_announced_crash = false;
     let mut future = std::pin::pin!(future);
     loop {
         sample();
@@ -113,10 +114,11 @@ async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl 
         if cluster.and_then(Cluster::exit_caused_by_disk).is_some() {
             run.stop.store(true, Ordering::SeqCst);
         }
-        if let Some(cluster) = cluster.filter(|_| run.spec.checks.stops_at_crash)
+        if let Some(cluster) = cluster.filter(|_| !has_announced_crash && !run.stop.load(Ordering::SeqCst))
             && let Some(exit) = cluster.unexpected_exits().first()
-            && !run.stop.swap(true, Ordering::SeqCst)
         {
+            has_announced_crash = true;
+            run.stop.fetch_or(run.spec.checks.stops_at_crash, Ordering::SeqCst);
             run.progress.notice(&format!("VIOLATED: {exit}"));
         }
     }

@@ -269,6 +269,7 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     let details = file.details().unwrap_or_default();
     traits.routes_to_leader = details.route == Route::Leader;
     traits.promises_failover = details.promises_failover();
+    traits.has_declared_client = details.has_declared_client();
     traits.is_embedded = details.is_embedded();
     traits.value_bytes = details.value_bytes();
     traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();

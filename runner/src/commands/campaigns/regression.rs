@@ -15,6 +15,7 @@ use super::file::{CampaignFile, FileError};
 use crate::batch::plan::plain;
 use crate::commands::TestRunner;
 use crate::commands::shrink::sequence;
+use crate::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
 use crate::config::settings::is_switch;
 use crate::config::{Registry, RunConfig};
 
@@ -109,7 +110,14 @@ impl Regression {
                 .map(|limit| limit + std::time::Duration::from_secs(1));
         }
         let test = settings.test(&Registry::default())?;
-        let mut flags = test.spec.record.changed_flags.clone();
+        let mut flags = match settings.crash_test {
+            true => chosen_flags(&settings),
+            false => test.spec.record.changed_flags.clone(),
+        };
+        if settings.crash_test {
+            // With a time limit, a slow machine could end the test before it has tried enough states for a pass.
+            flags.retain(|flag, _| flag != "time-limit" || test.time_limit() > CLUSTER_TIME_LIMIT);
+        }
         flags.insert("seed".to_owned(), test.seed().to_string());
 
         let property = finding.map_or(&violated.id, |finding| &finding.property).clone();

@@ -33,6 +33,9 @@ use crate::support::{STAMP, counted};
 /// Number of failures before its first request after which a client is given up.
 const TRIES: u32 = 3;
 
+/// Time in which a restarted node that has kept a write is expected to show it.
+const REPLAY_TIME: Duration = Duration::from_secs(5);
+
 /// The result of one step of [`check_system`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -506,7 +509,16 @@ impl SystemCheck<'_> {
         killed.and(started)?;
         // A restart may take as long as the first start.
         let timeout = self.timeouts.start.max(recovery_time(&self.timeouts));
-        target.wait_until_ready(timeout).await?;
+        let crashed = async {
+            while self.cluster.unexpected_exits().is_empty() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::select! {
+        ready = target.wait_until_ready(timeout) => ready?,
+        () = crashed => bail!("a node has crashed"),
+        }
+
         for node in nodes {
             let mut probe = self.probe(workload, *node);
             let read = probe.messages.read("restarted");
@@ -517,6 +529,12 @@ impl SystemCheck<'_> {
             let has_write = |output: &Value| shows(output, value_of(&write));
             let later = probe.read_until(&read, staleness(self.file, workload), has_write);
             if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
+                let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
+                if matches!(replayed, OpResult::Done(output) if has_write(&output)) {
+                    bail!(
+                        "{node} served a stale read before it had caught up; if the store allows that, set guarantees.{workload} = \"eventual\""
+                    );
+                }
                 bail!(
                     "an acknowledged write is missing on {node}; does the store sync before it responds, and replay its log before it serves reads? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
                 );

@@ -1,5 +1,6 @@
 //! The settings that a crash test implies.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -50,10 +51,7 @@ pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -
         "the crash test of an embedded engine has one node and one client; remove --nodes and --concurrency"
     );
 
-    // Every recovery waits for an election. A single node need not hear from others before it elects itself.
-    let heartbeat = *config
-        .heartbeat_interval
-        .get_or_insert(Duration::from_millis(if nodes == 1 { 10 } else { 30 }));
+    let heartbeat = *config.heartbeat_interval.get_or_insert(default_heartbeat(nodes));
     config.election_timeout.get_or_insert(heartbeat * 5);
 
     // Nodes store the addresses of their peers, and only the private network has the same ones when a state is repeated.
@@ -63,9 +61,38 @@ pub(crate) fn restrict_settings(config: &mut RunConfig, system: &SystemTraits) -
     Ok(())
 }
 
+/// Every recovery waits for an election. A single node need not hear from others before it elects itself.
+fn default_heartbeat(nodes: u16) -> Duration {
+    Duration::from_millis(if nodes == 1 { 10 } else { 30 })
+}
+
+/// Returns the flags of a crash test without those that it implies, which a run directory also records.
+pub(crate) fn chosen_flags(requested: &RunConfig) -> BTreeMap<String, String> {
+    let heartbeat = default_heartbeat(requested.nodes.unwrap_or(1));
+    let implied = RunConfig {
+        heartbeat_interval: Some(heartbeat),
+        election_timeout: Some(requested.heartbeat_interval.unwrap_or(heartbeat) * 5),
+        liveness_bound: Some(super::DEFAULT_LIVENESS_BOUND),
+        op_timeout: Some(RunConfig::DEFAULT_OP_TIMEOUT),
+        ..RunConfig::from_words(&[
+            "--nemesis=none",
+            "--trigger=none",
+            "--disk=volatile",
+            "--keys=10",
+            "--rate=200",
+            "--value-bytes=0",
+        ])
+    };
+    let implied = implied.flags();
+
+    let mut flags = requested.flags();
+    flags.retain(|flag, value| implied.get(flag) != Some(value));
+    flags
+}
+
 /// Returns the command that repeats a crash test with these settings.
 pub(crate) fn command(requested: &RunConfig) -> String {
-    let mut flags = requested.flags();
+    let mut flags = chosen_flags(requested);
     flags.remove("crash-test");
     if requested.nodes.is_none_or(|nodes| nodes == 1) {
         flags.entry("filesystem".to_owned()).or_insert("posix".to_owned());

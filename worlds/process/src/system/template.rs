@@ -284,6 +284,7 @@ mod tests {
                 "{\"id\": 4, \"a\": \"|\"}",
             ),
             ("{all|{number}|\n}", "1\n2\n3"),
+            ("{others|{name}|{host}|;}", "n1|h1;n3|h3"),
             ("{allow|x} {role.}", "{allow|x} {role.}"),
         ] {
             assert_eq!((check(text), values.fill(text)), (Ok(()), filled.to_owned()));

@@ -76,6 +76,11 @@ fn placeholder(text: &str) -> Option<(Part<'_>, &str)> {
     let (mut depth, mut bar) = (0_usize, None);
     for (index, c) in rest.char_indices() {
         match (c, depth) {
+            // A separator has no placeholders, so a bar before one is part of the item.
+            ('{', 0) if rest[index + 1..].trim_start_matches(is_word_char).starts_with('}') => {
+                depth += 1;
+                bar = None;
+            }
             ('{', _) => depth += 1,
             ('|', 0) => bar = bar.or(Some(index)),
             ('}', 0) => {

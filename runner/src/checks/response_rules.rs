@@ -1,0 +1,93 @@
+//! The property that a declared client understands what reads return.
+//!
+//! A read that matches no rule tells the checker nothing. A narrow pattern such as `(\d+)` could therefore discard exactly
+//! the damaged values that the test should find.
+
+use tribunal_history::report::FunctionCounts;
+use tribunal_history::{Event, Property};
+use tribunal_reports::plural;
+
+use crate::verdict::{Assessment, BuiltIn};
+
+/// How a declared client begins the cause of such a read.
+const NO_RULE: &str = "no rule matches: ";
+
+/// A response with one of these is an error, which needs no rule.
+const ERROR_WORDS: [&str; 9] = [
+    "err",
+    "fail",
+    "leader",
+    "timeout",
+    "timed out",
+    "unavailable",
+    "busy",
+    "retry",
+    "redirect",
+];
+
+/// A pass may disregard fewer than one read in this many.
+const DISREGARDED_ONE_IN: u64 = 10;
+
+/// Returns `None` if the history has no completed operation, or was too long to keep.
+pub(super) fn property(events: &[Event], counts: &[FunctionCounts]) -> Option<Property> {
+    events
+        .iter()
+        .find(|event| matches!(event, Event::Ok(_) | Event::Fail(_)))?;
+
+    // Only a read fails with this cause. A write is indeterminate.
+    let responses = events.iter().filter_map(|event| match event {
+        Event::Fail(end) => end.cause.as_ref()?.text.strip_prefix(NO_RULE),
+        _ => None,
+    });
+    let reads = counts
+        .iter()
+        .filter(|counts| ["read", "list"].contains(&counts.function.as_str()));
+    Some(assess(
+        responses,
+        reads.map(|counts| counts.ok).reduce(|sum, ok| sum + ok)?,
+    ))
+}
+
+fn assess<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Property {
+    let mut suspicious = unmatched.filter(|response| !is_error(response));
+    let Some(example) = suspicious.next() else {
+        return BuiltIn::ResponseRules.property(Assessment::counted(
+            understood,
+            format!("{} matched a rule", plural(understood, "read")),
+        ));
+    };
+
+    let count = 1 + suspicious.count() as u64;
+    let gap = Assessment::untested(format!(
+        "{} matched no rule, such as {example:?}; widen `ok` so that the value is checked, or add `absent` or `rejected`",
+        plural(count, "read")
+    ));
+    let are_many = count * DISREGARDED_ONE_IN >= count + understood;
+    BuiltIn::ResponseRules.property(if are_many { gap.required() } else { gap })
+}
+
+fn is_error(response: &str) -> bool {
+    let status = response.split(' ').next().and_then(|word| word.parse::<u16>().ok());
+    let response = response.to_lowercase();
+
+    // 404 may say that a value is gone.
+    matches!(status, Some(300..=403 | 405..=599)) || ERROR_WORDS.iter().any(|word| response.contains(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::Outcome;
+
+    use super::*;
+
+    #[test]
+    fn unmatched_values_prevent_a_plain_pass() {
+        let errors = assess(["503", "ERR no quorum", "(error) LOADING"].into_iter(), 1);
+        let garbage = |understood| assess(["200 x7"].into_iter(), understood);
+        assert_eq!(
+            [garbage(9).verdict, garbage(10).verdict],
+            [Outcome::Fail, Outcome::Vacuous]
+        );
+        BuiltIn::ResponseRules.assert_both_sides([errors, garbage(9)]);
+    }
+}
