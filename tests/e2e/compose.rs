@@ -55,6 +55,11 @@ fn under_podman_no_multicast_and_no_proxy_crosses_a_partition() {
 }
 
 #[test]
+fn under_docker_declared_client_passes() {
+    scenario("docker", "declared_client");
+}
+
+#[test]
 fn under_docker_the_whole_project_is_started() {
     scenario("docker", "whole_project");
 }

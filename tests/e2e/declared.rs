@@ -108,6 +108,33 @@ fn damaged_values_that_match_no_rule_do_not_pass() {
 }
 
 #[test]
+fn tls_verifies_the_name_of_the_server() {
+    let Some(toy) = Toy::new("http") else { return };
+    if std::process::Command::new("openssl").arg("version").output().is_err() {
+        return crate::support::skip("there is no openssl");
+    }
+
+    let build = "build = 'openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out cert.pem -subj /CN=toy \
+                 -addext subjectAltName=DNS:n1.toy -addext basicConstraints=CA:FALSE'\ntimeouts.recovery = '2s'\n[node]";
+    toy.edit("store.toml", "[node]", build);
+    toy.edit(
+        "store.toml",
+        "[client]",
+        "[client]\ntls = { ca = 'cert.pem', cert = 'cert.pem', key = 'key.pem', server_name = '{name}.toy' }",
+    );
+    let wrap = "def finish_request(self, socket, peer):\n        \
+                import ssl; context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile='cert.pem')\n        \
+                context.load_cert_chain('cert.pem', 'key.pem'); context.verify_mode = ssl.CERT_REQUIRED\n        \
+                super().finish_request(context.wrap_socket(socket, server_side=True), peer)\n    daemon_threads";
+    toy.edit("server.py", "daemon_threads", wrap);
+    toy.run(0, " --liveness-bound 20s");
+
+    toy.edit("store.toml", "{name}.toy", "other");
+    let text = toy.tribunal(1, DOCTOR);
+    assert!(text.contains("certificate"), "{text}");
+}
+
+#[test]
 fn doctor_shows_exchanges_and_notices_data_outside_the_data_directory() {
     let Some(toy) = Toy::new("http") else { return };
     toy.edit("store.toml", "count = 3", "count = 1");

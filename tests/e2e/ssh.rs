@@ -36,6 +36,11 @@ fn a_user_without_privileges_gets_the_faults_that_need_none() {
 }
 
 #[test]
+fn declared_client_passes() {
+    scenario("declared_client");
+}
+
+#[test]
 fn the_users_files_do_not_change() {
     scenario("leaves_the_users_files_alone");
 }

@@ -92,6 +92,9 @@ fn templates(workspace: &Workspace) -> Vec<(String, String)> {
         .map(|shipped| (shipped.name.to_owned(), format!("--from {}", shipped.name)));
     let mut templates: Vec<_> = shipped.collect();
 
+    let apis = possible_values(workspace, "--api").into_iter();
+    templates.extend(apis.map(|api| (api.clone(), format!("--api {api}"))));
+
     let parts = possible_values(workspace, "--with").join(",");
     for language in possible_values(workspace, "--lang") {
         templates.extend([

@@ -47,6 +47,12 @@ during() {
   eventually has_effect
 }
 
+declared_client() {
+  sed -i '/^\[client]/,$d' store.toml
+  cat "$tests/toy/declared.toml" >>store.toml
+  expect 0 "${run[@]}" --nemesis none --time-limit 3s --op-timeout 10s
+}
+
 verdicts() {
   printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "3s"\n' isolate n1 pause n2 kill n1 >faults.toml
   expect 0 "${run[@]}" --nemesis faults.toml --time-limit 15s

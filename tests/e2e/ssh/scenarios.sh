@@ -35,6 +35,13 @@ expect() {
   grep -qE -- "$text" out || fail "$*: the output lacks: $text"
 }
 
+declared_client() {
+  system root none
+  sed -i '/^\[client]/,$d; /^disk/d' "$file"
+  cat "$toy/declared.toml" >>"$file"
+  expect 0 ^PASS run --system "$file" --nemesis none --time-limit 3s --op-timeout 10s --keys 2 --min-ok 10
+}
+
 # Prints what Tribunal has on the given hosts: processes and the directories of nodes. Mounts, devices and clocks belong
 # to those processes.
 traces() {

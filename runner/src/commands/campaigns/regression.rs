@@ -101,14 +101,7 @@ impl Regression {
         }
 
         let mut settings = settings.clone();
-        let shrunk_faults = dir.join(sequence::FILE);
-        if shrunk_faults.exists() {
-            settings.nemesis = Some(shrunk_faults.display().to_string());
-            settings.overlap = settings.overlap.map(|_| 1);
-            settings.time_limit = settings
-                .time_limit
-                .map(|limit| limit + std::time::Duration::from_secs(1));
-        }
+        sequence::restore(&mut settings, dir)?;
         let test = settings.test(&Registry::default())?;
         let mut flags = match settings.crash_test {
             true => chosen_flags(&settings),

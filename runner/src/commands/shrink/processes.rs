@@ -161,11 +161,8 @@ pub fn shrink_with(
     let (steps, triggers) = split(&causes);
     let command = match &failure {
         Some((_, dir)) => {
-            // `tribunal rerun` takes the newest report, which must be this one and not that of a later try.
-            let report = dir.join("report.json");
-            std::fs::File::open(&report)
-                .and_then(|file| file.set_modified(std::time::SystemTime::now()))
-                .map_err(crate::output::RunError::write(report))?;
+            // The next command must take this run, and not a later try.
+            crate::output::run_dir::mark_as_newest(dir)?;
             super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?
         }
         None => shrinker.test.command(),

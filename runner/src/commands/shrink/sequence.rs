@@ -3,12 +3,14 @@
 //! A step keeps the kind, the target and the times of its fault. Other parameters, such as a delay, are drawn again.
 
 use std::path::Path;
+use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::{Fault, Select, Step};
+use tribunal_history::{Fault, Record as _, RecordError, Schedule, Select, Step};
 use tribunal_nemesis::fault_name;
 use tribunal_nemesis::sequence::SequenceStep;
 
+use crate::config::RunConfig;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::RunSpec;
 use crate::output::RunError;
@@ -26,12 +28,11 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
         record.set_flag("overlap", "1");
     }
     let path = dir.join(FILE);
-    match steps.iter().map(|step| step.at_ms + step.duration_ms).max() {
+    match seconds_needed(steps) {
         None => record.set_flag("nemesis", "none"),
-        Some(end_ms) => {
+        Some(seconds) => {
             std::fs::write(&path, text(steps)).map_err(RunError::write(&path))?;
             record.set_flag("nemesis", &path.to_string_lossy());
-            let seconds = end_ms.div_ceil(1_000) + super::processes::AFTERMATH.as_secs();
             if triggers.is_empty() || seconds > spec.time_limit.as_secs() {
                 record.set_flag("time-limit", &format!("{seconds}s"));
             }
@@ -41,6 +42,27 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
     // The command has a sequence or no faults in place of the drawn ones, so it cannot use their settings.
     let scheduled = spec.with_schedule(spec.schedule(), spec.time_limit);
     Ok(scheduled.recorded_as(record).record.command())
+}
+
+/// Returns the length of a run with these faults, or `None` if there are none.
+fn seconds_needed(steps: &[Step]) -> Option<u64> {
+    let end_ms = steps.iter().map(|step| step.at_ms + step.duration_ms).max()?;
+    Some(end_ms.div_ceil(1_000) + super::processes::AFTERMATH.as_secs())
+}
+
+/// Changes the `settings` of the run in `dir` to the faults that shrinking has left there, if it has.
+pub(crate) fn restore(settings: &mut RunConfig, dir: &Path) -> Result<(), RecordError> {
+    let path = dir.join(FILE);
+    if !path.exists() {
+        return Ok(());
+    }
+
+    let needed = seconds_needed(&Schedule::load_within(dir, "schedule.json")?.steps).map(Duration::from_secs);
+    let has_triggers = settings.trigger.iter().any(|trigger| trigger != "none");
+    settings.time_limit = needed.max(settings.time_limit.filter(|_| has_triggers));
+    settings.nemesis = Some(path.display().to_string());
+    settings.overlap = settings.overlap.map(|_| 1);
+    Ok(())
 }
 
 fn text(steps: &[Step]) -> String {
