@@ -21,7 +21,9 @@ fn check(specification: &str, operations: &[Operation], order: Option<&[usize]>)
             false => json!({"type": "invoke", "node": format!("n{node}"), "function": function, "input": input}),
             true => json!({"type": "ok", "output": output, "revision": revision}),
         };
-        (event["seq"], event["time_ns"], event["process"]) = (seq.into(), (seq * 10_000_000).into(), (*process).into());
+        event["seq"] = seq.into();
+        event["time_ns"] = (seq * 10_000_000).into();
+        event["process"] = (*process).into();
         lines.push(event.to_string());
     }
     let dir = tempfile::tempdir().expect("a directory");

@@ -101,10 +101,8 @@ fn the_readme_begins_with_a_run() {
 #[test]
 fn the_readme_shows_the_test_of_the_tutorial() {
     let pages = pages();
-    let (readme, tutorial) = (
-        &pages[Path::new("README.md")],
-        &pages[Path::new("docs/start/write-a-client.md")],
-    );
+    let readme = &pages[Path::new("README.md")];
+    let tutorial = &pages[Path::new("docs/start/write-a-client.md")];
     let file = readme
         .split("```toml\n")
         .nth(1)

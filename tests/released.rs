@@ -34,7 +34,8 @@ fn needs_leader_takes_a_selection() {
 #[test]
 fn bring_copies_a_run_directory() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (from, to) = (folder.path().join("from"), folder.path().join("new/to"));
+    let from = folder.path().join("from");
+    let to = folder.path().join("new/to");
     fs::create_dir_all(from.join("nodes")).expect("created");
     fs::write(from.join("nodes/log"), "text").expect("written");
     bring(&from, &to).expect("copied");

@@ -377,7 +377,8 @@ fn rerun_finds_the_system_file_from_inside_the_run_directory() {
     fs::write(project.path("store.toml"), "").expect("writes");
     assert!(project.run_in(&dir, "rerun .").err.contains("add --trust"));
     let command = project.run_in(&dir, "-q rerun . --repeat 3 --dry-run").out;
-    let (root, name) = (project.path("."), dir.file_name().expect("a name").display());
+    let root = project.path(".");
+    let name = dir.file_name().expect("a name").display();
     let root = root.canonicalize().expect("it exists");
     let run = format!("tribunal run --from runs/run/{name} --system=store.toml --repeat=3 -q");
     assert_eq!(command, format!("cd {} && {run}\n", root.display()));

@@ -54,7 +54,9 @@ fn history(texts: &[&str]) -> String {
     let mut lines = "{\"format\":\"tribunal-history\",\"version\":3}\n".to_owned();
     let mut seq = 0;
     for text in texts {
-        let (key, value, other) = (quoted(text), quoted(text), quoted(&format!("{text}?")));
+        let key = quoted(text);
+        let value = quoted(text);
+        let other = quoted(&format!("{text}?"));
         let events = [
             format!(
                 "\"type\":\"invoke\",\"process\":1,\"node\":\"n1\",\"function\":\"write\",\"input\":{{\"key\":{key},\"value\":{value}}}"
@@ -217,9 +219,11 @@ fn check_instructions(text: &str) {
         reproduce::members_differ(text, text, &(NodeId(1), Call::Txn(txn)), "k1")
     };
     let text = ODD.into_iter().find(|odd| *odd == text).expect("one of them");
-    let (plain, odd) = (instructions("x"), instructions(text));
+    let plain = instructions("x");
+    let odd = instructions(text);
     assert_eq!(plain.lines().count(), odd.lines().count(), "{odd}");
-    let (mut prose, mut fence) = (String::new(), None);
+    let mut prose = String::new();
+    let mut fence = None;
     for line in odd.lines() {
         match fence {
             Some(end) if line == end => fence = None,

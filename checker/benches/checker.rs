@@ -189,7 +189,8 @@ struct Times {
 
 /// Runs `once` five times, or as often as fits into a few seconds.
 fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
-    let (begun, busy) = (Instant::now(), processor_time());
+    let begun = Instant::now();
+    let busy = processor_time();
     let mut shortest = Duration::MAX;
     let mut runs = 0;
     loop {
@@ -345,7 +346,8 @@ fn online() {
             .expect("a file that can be written");
         let size = std::fs::metadata(&path).map_or(0, |data| data.len());
         reset_peak();
-        let (begun, busy) = (Instant::now(), processor_time_of_all());
+        let begun = Instant::now();
+        let busy = processor_time_of_all();
         let mut reader = Reader::open(&path).expect("the file just written");
         let mut zones = Zones::<Register>::default();
         let mut found = None;

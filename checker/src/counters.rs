@@ -166,7 +166,8 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
     moments.sort_unstable();
     let mut sums = Sums::default();
     // The highest read, and the highest sum of indeterminate additions that a read needed.
-    let (mut highest, mut needed) = (LowerBound::default(), LowerBound::default());
+    let mut highest = LowerBound::default();
+    let mut needed = LowerBound::default();
     let mut open = std::collections::BTreeMap::new();
     for (_, is_end, index) in moments {
         let entry = &entries[index];
@@ -187,7 +188,8 @@ fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anom
             }
             (Op::Read, Some(Ret::Sum(sum)), true) => {
                 let (acknowledged, floor) = open.remove(&index)?;
-                let (least, most) = (acknowledged[0] + sums.begun[1], acknowledged[1] + sums.begun[0]);
+                let least = acknowledged[0] + sums.begun[1];
+                let most = acknowledged[1] + sums.begun[0];
                 let floor = if sum < least || !only_grows {
                     LowerBound {
                         value: least,
@@ -236,7 +238,8 @@ fn describe(
     shown.extend([read].into_iter().chain(earlier).map(|entry| entry.id));
     let (class, why) = match earlier.map(|earlier| &operations[earlier.id]) {
         Some(earlier) => {
-            let (who, at) = (client(earlier), seconds(earlier.completed_ns.unwrap_or_default()));
+            let who = client(earlier);
+            let at = seconds(earlier.completed_ns.unwrap_or_default());
             let why = format!(
                 "{who} had read {} at {at}, so with the increments since then it was at least {}",
                 earlier.output, floor.value
@@ -269,7 +272,8 @@ fn describe(
         }
     };
     let operation = &operations[read.id];
-    let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
+    let who = capital(&client(operation));
+    let at = seconds(operation.invoked_ns);
     Anomaly::new(
         class,
         shown,

@@ -45,7 +45,8 @@ pub struct Durability {
 /// Checks a history by the rule for its specification. Returns `None` if there is no such rule, or if the history has no
 /// successful final read.
 pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
-    let (rule, phases) = (rule(specification)?, Phases::of(events)?);
+    let rule = rule(specification)?;
+    let phases = Phases::of(events)?;
     let operations = pair(events).ok()?;
     let Losses { due, lost, mut shown } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
@@ -282,14 +283,18 @@ fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
     let sums = phases.final_reads(operations);
     let (sum, read) = sums.map(|(at, read)| (read.output.as_int().unwrap_or(0), at)).max()?;
     let mut losses = Losses::default();
-    let (mut least, mut largest, mut last) = (0_i128, 1, read);
+    let mut least = 0_i128;
+    let mut largest = 1;
+    let mut last = read;
     for (index, add) in operations.iter().enumerate() {
         let Some(delta) = add.input.get("value").and_then(Value::as_int) else {
             continue;
         };
         if phases.is_due(add) {
             losses.due += 1;
-            (least, largest, last) = (least + i128::from(delta), largest.max(delta.unsigned_abs()), index);
+            least += i128::from(delta);
+            largest = largest.max(delta.unsigned_abs());
+            last = index;
         } else if add.ending != Ending::Fail {
             least += i128::from(delta.min(0));
         }

@@ -127,7 +127,10 @@ pub fn revisions(shape: &Shape) -> Vec<Entry<EtcdKv>> {
         for answer in answers.into_iter().flatten() {
             match answer {
                 etcd_kv::Answer::Range { kvs, .. } => kvs.iter_mut().for_each(|kv| {
-                    (kv.modified, kv.created, kv.version, kv.lease) = (None, None, None, None);
+                    kv.modified = None;
+                    kv.created = None;
+                    kv.version = None;
+                    kv.lease = None;
                 }),
                 etcd_kv::Answer::Put { prev } => *prev = None,
                 _ => {}
@@ -153,7 +156,10 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
     let mut open: Vec<Option<Open>> = (0..shape.clients).map(|_| None).collect();
     let mut processes: Vec<u32> = (0..shape.clients as u32).collect();
     let mut next_process = shape.clients as u32;
-    let (mut begun, mut busy, mut last, mut seq) = (0, 0, 0i64, 0u64);
+    let mut begun = 0;
+    let mut busy = 0;
+    let mut last = 0i64;
+    let mut seq = 0u64;
     while begun < shape.operations || busy > 0 {
         if begun == shape.operations / 3 * 2 {
             past = store.clone();
@@ -170,7 +176,8 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                     2 => register::Op::write(key, last),
                     _ => register::Op::cas(key, held, last),
                 };
-                (begun, busy) = (begun + 1, busy + 1);
+                begun += 1;
+                busy += 1;
                 let process = ProcessId(processes[client]);
                 let request = recorded_request(&op);
                 open[client] = Some(Open { process, op, ret: None });

@@ -106,7 +106,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
     let mut verdict = counted.found("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
     if let Some(why) = untested.filter(|_| verdict.outcome != Outcome::Fail) {
-        (verdict.outcome, verdict.detail) = (Outcome::Vacuous, format!("{why}, so leases were not tested"));
+        verdict.outcome = Outcome::Vacuous;
+        verdict.detail = format!("{why}, so leases were not tested");
     }
     verdict.partitions = leases.len();
     verdict.findings.truncate(options.findings_max);
@@ -119,7 +120,8 @@ pub use check as judge;
 /// Measures sensitivity, on the operations of one lease at a time.
 pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
-    let (all, began) = (leases(&operations)?, beginnings(events));
+    let all = leases(&operations)?;
+    let began = beginnings(events);
     let window = |at: usize| all[at].all.iter().map(|(_, one)| (*one).clone()).collect();
     let is_violated = |window: &[Operation]| Ok(!anomalies(&[], window, &leases(window)?, &began)?.is_empty());
     let errors: [windows::Injection; 2] = [

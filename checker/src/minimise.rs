@@ -132,7 +132,8 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         if entries.len() > READABLE
             && let Some(late) = late.find(|late| late.start == fresh || prover.illegal(&late.entries))
         {
-            (prover.start, entries) = (late.start, late.entries);
+            prover.start = late.start;
+            entries = late.entries;
         }
     }
     // Reads show the result of overlapping changes, so they are dropped last.
@@ -268,7 +269,8 @@ fn without_unseen(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> 
 fn cut(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
     let mut ends: Vec<u64> = entries.iter().filter_map(|entry| entry.end).collect();
     ends.sort_unstable();
-    let (mut low, mut high) = (0, ends.len());
+    let mut low = 0;
+    let mut high = ends.len();
     // Invariant: the prefix of all ends before `high` is illegal; that of `low` is not known to be.
     while low + 1 < high {
         let middle = low.midpoint(high);

@@ -238,7 +238,8 @@ impl RevisionCheck<'_> {
     /// Describes the request and its times for people.
     fn describe(&self, entry: u32) -> String {
         let operation = self.operation(entry);
-        let (begin, label) = (seconds(operation.invoked_ns), EtcdKv::label(operation));
+        let begin = seconds(operation.invoked_ns);
+        let label = EtcdKv::label(operation);
         let end = operation.completed_ns.map_or_else(|| "open".to_owned(), seconds);
         format!("{label} by {} ({begin} to {end})", client(operation))
     }
@@ -324,11 +325,13 @@ impl RevisionCheck<'_> {
     fn is_plain(&self, conflict: &Conflict) -> bool {
         match *conflict {
             Conflict::SameRevision { one, other } => {
-                let (one, other) = (self.operation(one), self.operation(other));
+                let one = self.operation(one);
+                let other = self.operation(other);
                 one.invoked != other.invoked && one.revision.is_some() && one.revision == other.revision
             }
             Conflict::Backwards { first, second } => {
-                let (before, after) = (self.operation(first), self.operation(second));
+                let before = self.operation(first);
+                let after = self.operation(second);
                 // A serializable read may be arbitrarily stale; then the other operation is wrong.
                 let is_stale = matches!(&self.entries[second as usize].op, op @ Op::Txn(_) if EtcdKv::may_be_stale(op));
                 !is_stale

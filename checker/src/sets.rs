@@ -33,7 +33,8 @@ pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdic
     let Some((index, operation, element)) = duplicate else {
         return Ok(verdict);
     };
-    let (who, at) = (capital(&client(operation)), seconds(operation.invoked_ns));
+    let who = capital(&client(operation));
+    let at = seconds(operation.invoked_ns);
     let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
     let key = operation.input.get("key").and_then(Value::as_text);
     let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)

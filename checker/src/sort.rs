@@ -33,9 +33,11 @@ mod tests {
     fn it_sorts_as_the_standard_library_does() {
         let mut draw = Draw::new(1);
         for _ in 0..1_000 {
-            let (length, most) = (draw.below(12), 1 + draw.below(12));
+            let length = draw.below(12);
+            let most = 1 + draw.below(12);
             let items: Vec<(u64, u64)> = (0..length).map(|index| (draw.below(most), index)).collect();
-            let (mut one, mut other) = (items.clone(), items);
+            let mut one = items.clone();
+            let mut other = items;
             sort_by_number(&mut one, |item| item.0);
             other.sort_by_key(|item| item.0);
             assert_eq!(one, other);

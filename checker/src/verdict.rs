@@ -105,7 +105,8 @@ impl HistoryVerdict {
     /// Makes this the verdict on `model`, if that is not basic.
     pub(crate) fn under(mut self, model: ConsistencyModel) -> Self {
         if model.basic().is_none() {
-            (self.consistency, self.engine) = (model.nearest(), model.name().to_owned());
+            self.consistency = model.nearest();
+            self.engine = model.name().to_owned();
             for finding in &mut self.findings {
                 finding.property = model.name().to_owned();
             }

@@ -217,7 +217,8 @@ fn locks_may_be_named_by_their_values_and_may_return_tokens() {
 
 fn porcupine(operations: &[(&str, &str)]) -> String {
     let rows = (1..).zip(operations).map(|(at, (input, output))| {
-        let (call, end) = (10 * at, 10 * at + 5);
+        let call = 10 * at;
+        let end = 10 * at + 5;
         format!(
             r#"{{"ClientId":{},"Input":{{{input}}},"Call":{call},"Output":{{{output}}},"Return":{end}}}"#,
             at % 2
@@ -231,7 +232,8 @@ fn operations_of_porcupine_are_read_by_the_names_of_their_members() {
     for (put, get) in [("\"Put\"", "\"Get\""), ("1", "0")] {
         let input = |op: &str, value: &str| format!(r#""Op":{op},"Key":"k","Value":"{value}""#);
         let history = |second: &str, read: &str| {
-            let (empty, read) = (r#""Value":"","Err":"""#, format!(r#""Value":"{read}","Err":"OK""#));
+            let empty = r#""Value":"","Err":"""#;
+            let read = format!(r#""Value":"{read}","Err":"OK""#);
             porcupine(&[
                 (&input(get, ""), empty),
                 (&input(put, "a"), empty),

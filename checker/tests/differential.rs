@@ -231,7 +231,8 @@ fn the_engine_agrees_with_trying_every_order_where_no_class_is_known() {
         }
         let entries: Vec<Entry<Queue>> = (0..operations)
             .map(|id| {
-                let (a, b) = (times[2 * id], times[2 * id + 1]);
+                let a = times[2 * id];
+                let b = times[2 * id + 1];
                 let op = match rng.random_range(0..2) {
                     0 => QueueOp::Push(rng.random_range(1..=2)),
                     _ => QueueOp::Pop,

@@ -27,7 +27,9 @@ fn events(entries: &[Entry<Counter>], client: impl Fn(usize) -> usize) -> Vec<Ev
             counter::Op::Add(amount) => ("add", Value::map([("value", amount.into())])),
             counter::Op::Read => ("read", Value::Null),
         };
-        let (seq, process, function) = (Seq(entry.call), ProcessId(client(index) as u32), function.to_owned());
+        let seq = Seq(entry.call);
+        let process = ProcessId(client(index) as u32);
+        let function = function.to_owned();
         events.push(Event::Invoke(Invocation {
             seq,
             time_ns: seq.0,
@@ -74,7 +76,8 @@ fn bounds(entries: &[Entry<Counter>]) -> HistoryVerdict {
 
 #[test]
 fn sets_are_decided_without_a_search_as_by_trying_every_order() {
-    let (mut draw, mut illegal) = (Draw::new(1), 0);
+    let mut draw = Draw::new(1);
+    let mut illegal = 0;
     for _ in 0..5 * rounds() {
         let odds = Odds {
             erased: 0,
@@ -134,20 +137,21 @@ fn a_long_set_with_many_timeouts_takes_one_step_for_each_operation() {
 
 #[test]
 fn the_bounds_of_a_counter_accuse_no_linearizable_history_and_find_most_others() {
-    let (mut draw, mut illegal, mut found) = (Draw::new(3), 0, 0);
+    let mut draw = Draw::new(3);
+    let mut illegal = 0;
+    let mut found = 0;
     for round in 0..3 * rounds() {
         let entries = small_counter(&mut draw, 8, if round % 3 == 0 { -2 } else { 1 });
-        let (is_legal, is_found) = (
-            brute::try_every_order(&entries),
-            bounds(&entries).outcome == Outcome::Fail,
-        );
+        let is_legal = brute::try_every_order(&entries);
+        let is_found = bounds(&entries).outcome == Outcome::Fail;
         assert!(!(is_legal && is_found), "{entries:?}");
         let whole = check("counter", &events(&entries, |index| index), &Options::default()).unwrap();
         assert_eq!(
             (whole.outcome != Outcome::Fail, whole.model()),
             (is_legal, Consistency::Linearizable.into())
         );
-        (illegal, found) = (illegal + u64::from(!is_legal), found + u64::from(is_found));
+        illegal += u64::from(!is_legal);
+        found += u64::from(is_found);
     }
     assert!(
         illegal > rounds() / 20 && 4 * found > 3 * illegal,
@@ -249,7 +253,8 @@ fn a_violation_of_a_queue_is_shown_without_the_timeouts_around_it() {
     });
     let is_out = |entry: &Entry<FifoQueue>| entry.op == fifo_queue::Op::Dequeue && entry.is_required();
     let outs = correct.iter().positions(is_out).collect_vec();
-    let (early, late) = (outs[outs.len() / 2], outs[outs.len() - 1]);
+    let early = outs[outs.len() / 2];
+    let late = outs[outs.len() - 1];
     for is_swapped in [false, true] {
         let mut entries = correct.clone();
         entries[late].ret = correct[early].ret.clone();
@@ -267,7 +272,8 @@ fn a_violation_of_a_queue_is_shown_without_the_timeouts_around_it() {
 
 #[test]
 fn sequential_consistency_is_decided_as_by_trying_every_order() {
-    let (mut draw, mut outcomes) = (Draw::new(6), [0, 0]);
+    let mut draw = Draw::new(6);
+    let mut outcomes = [0, 0];
     for _ in 0..rounds() {
         let entries = small_counter(&mut draw, 6, 1);
         // An operation belongs to the first client that is free.

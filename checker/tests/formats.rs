@@ -468,7 +468,8 @@ fn etcd(rows: &[Row]) -> Option<Vec<String>> {
             _ => {}
         }
         let client = begun.client;
-        let (call, end) = (10 * call, 10 * index);
+        let call = 10 * call;
+        let end = 10 * index;
         lines.push(format!(
             r#"{{"ClientId":{client},"Input":{input},"Call":{call},"Output":{output},"Return":{end}}}"#
         ));
@@ -589,7 +590,8 @@ fn a_history_gets_one_verdict_from_every_format() {
         let mut outcomes = BTreeMap::new();
         for seed in 0..each {
             let mut draw = Draw::new(1_000 * seed + kind as u64);
-            let (is_keyed, lies) = (draw.percent(50), [0, 25][draw.below(2) as usize]);
+            let is_keyed = draw.percent(50);
+            let lies = [0, 25][draw.below(2) as usize];
             let rows = rows(object, &mut draw, is_keyed, lies);
             let mut expected = None;
             for format in FORMATS {

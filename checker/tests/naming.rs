@@ -100,8 +100,10 @@ fn history(wrong: Wrong, seed: u64) -> History {
     let mut seen: Vec<BTreeMap<&'static str, i64>> = vec![BTreeMap::new(); CLIENTS];
     let mut late: Vec<(&'static str, Action)> = Vec::new();
     let mut next_process = CLIENTS as u32;
-    let (mut begun, mut value) = (0, 0i64);
-    let (from, to) = (OPERATIONS / 3, OPERATIONS / 2);
+    let mut begun = 0;
+    let mut value = 0i64;
+    let from = OPERATIONS / 3;
+    let to = OPERATIONS / 2;
     let mut phase = 0;
     while begun < OPERATIONS || clients.iter().any(Option::is_some) {
         if phase == 0 && begun >= from {

@@ -106,7 +106,8 @@ fn a_long_history_of_a_busy_queue_is_decided_without_a_search() {
     let outs: Vec<usize> = (0..entries.len())
         .filter(|index| matches!(entries[*index].ret, Some(Ret::Out(Some(_)))))
         .collect();
-    let (one, other) = (outs[outs.len() - 100], outs[outs.len() - 1]);
+    let one = outs[outs.len() - 100];
+    let other = outs[outs.len() - 1];
     let ret = entries[one].ret.clone();
     entries[one].ret = std::mem::replace(&mut entries[other].ret, ret);
     assert_eq!(

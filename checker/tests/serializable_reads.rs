@@ -17,7 +17,8 @@ fn checked(history: &History, model: impl Into<Option<Consistency>>) -> HistoryV
 
 /// Returns the outcomes under this model and under linearizability.
 fn outcomes(history: &History) -> (Outcome, Outcome) {
-    let (weak, strong) = (checked(history, SerializableReads), checked(history, Linearizable));
+    let weak = checked(history, SerializableReads);
+    let strong = checked(history, Linearizable);
     assert_eq!(
         (weak.consistency, strong.consistency),
         (SerializableReads, Linearizable)

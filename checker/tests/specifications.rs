@@ -22,7 +22,8 @@ fn entries<S: Spec>(
     draw: &impl Fn(&mut ChaCha8Rng) -> S::Op,
     forget: &impl Fn(&mut ChaCha8Rng, S::Ret) -> S::Ret,
 ) -> Vec<Entry<S>> {
-    let (mut store, mut other) = (Many::<S>::default(), Many::<S>::default());
+    let mut store = Many::<S>::default();
+    let mut other = Many::<S>::default();
     let mut entries: Vec<Entry<S>> = Vec::new();
     let mut open: Vec<Option<usize>> = vec![None; rng.random_range(1..=4)];
     let lies = [0, 10, 30][rng.random_range(0..3)];

@@ -79,7 +79,8 @@ fn entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
 #[test]
 fn the_zones_agree_with_trying_every_order() {
     let mut rng = ChaCha8Rng::seed_from_u64(5);
-    let (mut legal, mut open) = ([0, 0], 0);
+    let mut legal = [0, 0];
+    let mut open = 0;
     for round in 0..30_000 {
         let entries = entries(&mut rng);
         let expected = brute::try_every_order(&entries);

@@ -154,7 +154,8 @@ impl Settings {
 impl State {
     /// Returns true if a node would vote for another one that stands in the term after its own.
     pub fn would_vote(&self, voter: NodeIndex, candidate: NodeIndex) -> bool {
-        let (own, asks) = (self.node(voter), self.node(candidate));
+        let own = self.node(voter);
+        let asks = self.node(candidate);
         !asks.log.is_behind(&own.log) && Vote::of(asks.vote.term + 1, candidate).replaces(own.vote)
     }
 }

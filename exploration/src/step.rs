@@ -215,7 +215,8 @@ impl Step {
                 voter,
                 heard,
             } => {
-                let (asks, term) = (name(candidate), was(candidate).vote.term);
+                let asks = name(candidate);
+                let term = was(candidate).vote.term;
                 let voted = is(voter).vote.candidate() == Some(candidate) && is(voter).vote.term == term;
                 match (voted, heard) {
                     (true, true) => format!("{} votes for {asks} in term {term}", name(voter)),
@@ -227,7 +228,8 @@ impl Step {
                 }
             }
             Self::Append { leader, follower, upto } => {
-                let (from, to) = (name(leader), name(follower));
+                let from = name(leader);
+                let to = name(follower);
                 let term = was(leader).vote.term;
                 if !is(leader).leads() {
                     format!(
@@ -297,10 +299,12 @@ impl Step {
                 format!("{} takes a snapshot up to entry {}", name(node), is(node).snapshot)
             }
             Self::Install { leader, follower } => {
-                let (from, to) = (name(leader), name(follower));
+                let from = name(leader);
+                let to = name(follower);
                 let upto = was(leader).snapshot;
                 let term = was(leader).vote.term;
-                let (had, has) = (was(follower).log, is(follower).log);
+                let had = was(follower).log;
+                let has = is(follower).log;
                 let lost = if had.common(&has) < had.last() {
                     format!(", replacing its log up to entry {}", had.last())
                 } else {

@@ -62,7 +62,8 @@ impl Recording {
         }
         // The receiver acts first, and the sender learns of it. A node that contradicts a leader has acted before.
         for node in reached.into_iter().chain([acts]) {
-            let (was, is) = (before.node(node), taken.state.node(node));
+            let was = before.node(node);
+            let is = taken.state.node(node);
             if matches!(taken.step, Step::Crash { .. }) {
                 self.crash(node, before.founders, is);
                 continue;
@@ -169,7 +170,8 @@ impl Recording {
                     && leader == read.leader
                     && taken.state.node(leader).leads()
                 {
-                    let (by, term) = (member(follower), Term(u64::from(before.node(leader).vote.term)));
+                    let by = member(follower);
+                    let term = Term(u64::from(before.node(leader).vote.term));
                     // The time in this test is the number of the event.
                     let sent_ns = self.said.len() as u64;
                     self.say(leader, Evidence::Confirmed { by, term, sent_ns });

@@ -145,7 +145,9 @@ fn whole(rows: &[Row], style: &Style) -> Vec<String> {
             .map_or(&begun.value, |(_, row)| &row.value)
             .replace("nil", "null")
             .replace(' ', ", ");
-        let (client, key, function) = (format!("c{}", begun.client), format!("k{}", begun.key), begun.function);
+        let client = format!("c{}", begun.client);
+        let key = format!("k{}", begun.key);
+        let function = begun.function;
         let (start, end, kind) = (
             1_000 * index,
             end.map(|(end, _)| 1_000 * end),
@@ -281,7 +283,8 @@ proptest! {
         // A read or a compare-and-set shows that rows have keys.
         rows.insert(0, Row { client: 9, kind: "invoke", function: "read", key: 0, value: "nil".to_owned() });
         let other = Style { is_keyed: one.is_keyed, ..other };
-        let (first, second) = (write(&rows, &one), write(&rows, &other));
+        let first = write(&rows, &one);
+        let second = write(&rows, &other);
         prop_assert_eq!(described(&first), described(&second), "{}\n\n{}", first, second);
         // Tribunal's own format gives the same events, whatever the order of its lines.
         let events = read(&first).expect("reads");

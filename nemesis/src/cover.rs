@@ -93,7 +93,8 @@ fn pause_each(schedule: &mut Schedule, nodes: u16) {
         select: Select::Nodes { nodes: vec![node] },
     };
     let mut missing: Vec<NodeId> = (1..=nodes).map(NodeId).filter(|node| !paused.contains(node)).collect();
-    let (mut kinds, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    let mut kinds = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for step in steps.iter_mut() {
         let is_repeated = match &step.fault {
             Fault::Pause { select } => named(select).is_none_or(|node| !seen.insert(node)),

@@ -193,7 +193,8 @@ enum NextAction {
 
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     async fn run(&mut self) {
-        let (count, mut started) = (self.scheduled, 0);
+        let count = self.scheduled;
+        let mut started = 0;
         self.notify(|triggers| triggers.open(self.end.saturating_sub(self.began)));
         loop {
             let next = self.next(started, count);
@@ -356,7 +357,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 return;
             }
         };
-        let (footprint, scheduled) = (self.target.footprint(&step.fault, &nodes), self.scheduled);
+        let footprint = self.target.footprint(&step.fault, &nodes);
+        let scheduled = self.scheduled;
         let is_in_the_way = |running: &ActiveStep| {
             running.footprint.conflicts_with(&footprint)
                 || running.number >= scheduled && !can_overlap(step.fault.kind())

@@ -69,7 +69,8 @@ fn skews_other_nodes(fault: &Fault) -> bool {
 impl Footprint {
     /// Returns the footprint of `fault` on `nodes`, in a cluster of `all`.
     pub fn of(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> Self {
-        let (kind, hit) = (fault.kind(), nodes.iter().copied());
+        let kind = fault.kind();
+        let hit = nodes.iter().copied();
         let links = pairs(fault, nodes, all).into_iter();
         let mut resources: BTreeSet<Resource> = match ResourceKind::of(kind) {
             _ if matches!(fault, Fault::DirectedLink { effect: CUT, .. }) => links.map(Resource::Cut).collect(),

@@ -76,7 +76,8 @@ pub(crate) fn can_overlap(kind: FaultKind) -> bool {
 
 /// Draws a fault that can be active together with all of `round`, and that ends by `limit_ms`.
 fn draw_companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms: u64) -> Option<Step> {
-    let (first, rng) = (round.first()?, &mut plan.rng(label, DrawPurpose::Time));
+    let first = round.first()?;
+    let rng = &mut plan.rng(label, DrawPurpose::Time);
     let at_ms = first.at_ms + first.duration_ms * rng.random_range(20..=50) / 100;
     // It ends before the first fault or after it, so a node may restart into a partition or out of one.
     let duration_ms = limit_ms.saturating_sub(at_ms) * rng.random_range(40..=100) / 100;
@@ -96,7 +97,8 @@ fn draw_companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limi
 
 /// Returns a fault of the same kind as `like` that leaves the resources of `round` alone, if there is one.
 fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Option<Fault> {
-    let (kind, layer) = (like.kind(), ResourceKind::of(like.kind()));
+    let kind = like.kind();
+    let layer = ResourceKind::of(like.kind());
     let fault = match like {
         Fault::Recorded { .. } => like.clone(),
         _ => draw_fault(plan, kind, label, label),
@@ -114,7 +116,8 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
     let is_repeated = kind == FaultKind::Recorded && rivals.contains(&like);
     (has_room && !is_repeated).then(|| {
         let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
-        let (place, otherwise) = (rng.random_range(1..plan.nodes), plan.any_node(rng));
+        let place = rng.random_range(1..plan.nodes);
+        let otherwise = plan.any_node(rng);
         crate::resolve::with_select(fault, Select::Follower { place, otherwise })
     })
 }

@@ -63,7 +63,9 @@ impl Placement<'_> {
         };
         match (fault, select) {
             (Fault::DirectedLink { to, effect, .. }, _) => {
-                let (from, to, effect) = (select.clone(), to.clone(), *effect);
+                let from = select.clone();
+                let to = to.clone();
+                let effect = *effect;
                 targets(&Fault::DirectedLink { from, to, effect }, &restricted)
             }
             (_, Select::Follower { .. } | Select::Spare) => resolve(select, &self.view),

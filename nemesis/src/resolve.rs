@@ -40,7 +40,8 @@ pub fn targets(fault: &Fault, view: &View) -> Result<Vec<NodeId>, ResolveError> 
     let Fault::DirectedLink { from, to, .. } = fault else {
         return resolve(fault.select(), view);
     };
-    let (from, to) = (resolve(from, view)?, resolve(to, view)?);
+    let from = resolve(from, view)?;
+    let to = resolve(to, view)?;
     match (from.as_slice(), to.as_slice()) {
         ([one], [other]) if one != other => Ok(vec![*one, *other]),
         _ => Err(ResolveError::NoLink { from, to }),

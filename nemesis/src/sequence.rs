@@ -209,7 +209,9 @@ fn set(fault: &mut Fault, parameter: &Parameter, node: NodeId) -> bool {
     use Parameter::{Bandwidth, By, Delay, Percent, To};
     match (&mut *fault, parameter) {
         (Fault::Link { select, effect, .. }, To(role)) => {
-            let (from, to, effect) = (select.clone(), role.select(node), *effect);
+            let from = select.clone();
+            let to = role.select(node);
+            let effect = *effect;
             *fault = Fault::DirectedLink { from, to, effect };
         }
         (Fault::Link { direction, .. } | Fault::CutClients { direction, .. }, Parameter::Direction(given)) => {
@@ -280,7 +282,8 @@ impl Sequence {
     /// Draws the complete rounds that fit into the time limit of `plan`.
     pub fn draw(&self, plan: &Plan) -> DrawnSequence {
         let end_ms = millis(plan.time_limit.saturating_sub(TAIL));
-        let (mut all, mut at_ms) = (Vec::new(), millis(WARM_UP));
+        let mut all = Vec::new();
+        let mut at_ms = millis(WARM_UP);
         while all.len() + self.steps.len() <= STEPS_MAX as usize {
             let label = (TRACK << TRACK_SHIFT) | all.len() as u32;
             let round = self.round(plan, label, at_ms);

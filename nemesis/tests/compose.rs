@@ -104,7 +104,8 @@ impl Model {
     /// Returns true if two active faults ever signaled the same node or cut the same link.
     fn collided(&self) -> bool {
         self.moments.iter().any(|active| {
-            let (mut signaled, mut cut) = (BTreeSet::new(), BTreeSet::new());
+            let mut signaled = BTreeSet::new();
+            let mut cut = BTreeSet::new();
             active.iter().any(|(fault, nodes)| match fault.kind().group() {
                 "kill" | "pause" | "load" | "clock" | "restart" => nodes.iter().any(|node| !signaled.insert(*node)),
                 "partition" => links::pairs(fault, nodes, &self.nodes())
@@ -157,7 +158,8 @@ const EVERYTHING: &str = "kill,pause,load,restart,partition,link,disk,folder,clo
 fn overlap_keeps_the_schedule_and_its_limits() {
     for (seed, most) in (0..40).flat_map(|seed| [(seed, 2), (seed, 4)]) {
         let plan = plan(seed, 3 + seed as u16 % 3, EVERYTHING);
-        let (alone, together) = (draw(&plan), overlapping(&plan, most));
+        let alone = draw(&plan);
+        let together = overlapping(&plan, most);
         assert!(alone.steps.iter().all(|step| together.steps.contains(step)));
         for step in &together.steps {
             let covers = |other: &&Step| other.at_ms < step.at_ms && step.at_ms <= other.at_ms + other.duration_ms;
@@ -213,7 +215,8 @@ fn a_follower_moves_to_a_free_node_and_a_named_node_is_taken_over() {
 #[test]
 fn the_isolation_of_a_killed_node_is_proved_only_if_the_node_returns() {
     for (lasts, expected) in [(500, StepEnd::NoEffect), (2_000, StepEnd::Effective)] {
-        let (select, direction) = (node(2), Direction::Both);
+        let select = node(2);
+        let direction = Direction::Both;
         let outcomes = Model::of(3).run(&schedule([
             (0, 2_000, Fault::Kill { select: node(2) }),
             (1_000, lasts, Fault::Isolate { select, direction }),
@@ -226,7 +229,8 @@ fn the_isolation_of_a_killed_node_is_proved_only_if_the_node_returns() {
 fn protected_nodes_are_never_hit_and_damage_stays_on_a_minority_of_the_others() {
     for seed in 0..20 {
         let mut plan = plan(seed, 5, EVERYTHING);
-        (plan.aims_at_single_links, plan.aims_at_restarted) = (true, true);
+        plan.aims_at_single_links = true;
+        plan.aims_at_restarted = true;
         let mut model = Model {
             protected: vec![NodeId(1), NodeId(4)],
             ..Model::of(5)
@@ -278,7 +282,8 @@ fn exclusions_limit_how_many_nodes_are_down_at_once() {
 fn a_sequence_follows_the_old_leader_and_repeats() {
     let step = |fault: &str, target: &str, at_ms| {
         let mut step = SequenceStep::new(fault.to_owned());
-        (step.target, step.at_ms) = (Some(target.parse().expect("a target")), at_ms);
+        step.target = Some(target.parse().expect("a target"));
+        step.at_ms = at_ms;
         step
     };
     let mut hold = step("link-hold", "leader", None);

@@ -96,7 +96,8 @@ fn members_go_up_and_down_beside_the_other_faults() {
     };
     let both = together([&others, &changes].map(draw));
     assert!(both.steps.is_sorted_by_key(|step| step.at_ms));
-    let (mut apart, mut members) = (draw(&others), Vec::new());
+    let mut apart = draw(&others);
+    let mut members = Vec::new();
     let mut count = 1;
     for step in &both.steps {
         match step.fault.kind() {
@@ -482,7 +483,8 @@ proptest! {
             interval: Some(Duration::from_secs(3)),
             ..all(seed, 3, seconds)
         };
-        let (short, long) = (draw(&fixed(seconds)), draw(&fixed(seconds + 30)));
+        let short = draw(&fixed(seconds));
+        let long = draw(&fixed(seconds + 30));
         prop_assert_eq!(&short.steps[..], &long.steps[..short.steps.len()]);
     }
 }

@@ -41,7 +41,8 @@ impl Statements {
 pub(crate) fn script(dir: &Path, finding: &Finding) -> Option<String> {
     let operations = &finding.operations[..finding.operations.len().min(OPERATIONS_MAX)];
     let mut file = BufReader::new(File::open(within(dir, FILE).ok()??).ok()?);
-    let (mut found, mut line) = (BTreeMap::new(), String::new());
+    let mut found = BTreeMap::new();
+    let mut line = String::new();
     let prefixes: Vec<String> = operations.iter().map(|one| format!("[{},", one.invoked.0)).collect();
     while found.len() < operations.len() && file.by_ref().take(LINE_BYTES_MAX).read_line(&mut line).ok()? > 0 {
         if prefixes.iter().any(|prefix| line.starts_with(prefix)) {

@@ -191,7 +191,8 @@ fn the_message_of_a_test_is_about_its_own_case() {
     append.name = "etcd.append".to_owned();
     campaign.cases.push(append);
     let mut example = campaign.failures[0].examples[0].clone();
-    (example.case, example.sentence) = ("etcd.append".to_owned(), "k2 of append".to_owned());
+    example.case = "etcd.append".to_owned();
+    example.sentence = "k2 of append".to_owned();
     campaign.failures[0].examples.push(example);
     let xml = junit(&campaign).expect("it is written");
     let (register, append) = xml.split_once("<testsuite name=\"etcd.append\"").expect("two suites");

@@ -23,7 +23,8 @@ fn page(runs: &Path) -> String {
 fn the_list_follows_the_directories() {
     let runs = tempfile::tempdir().expect("a directory");
     let runs = runs.path();
-    let (old, new) = ("run/2026-01-01T00-00-00Z-9", "check/2026-01-02T03-04-05Z-0");
+    let old = "run/2026-01-01T00-00-00Z-9";
+    let new = "check/2026-01-02T03-04-05Z-0";
     add(runs, new, &support::failing().0);
     add(runs, old, &support::passing().0);
     std::os::unix::fs::symlink(runs.join(old), runs.join("run/latest")).expect("links");
@@ -66,7 +67,8 @@ fn a_report_is_read_again_only_if_it_was_modified() {
 #[test]
 fn concurrent_updates_lose_no_run() {
     let runs = tempfile::tempdir().expect("a directory");
-    let (runs, report) = (runs.path(), &support::passing().0);
+    let runs = runs.path();
+    let report = &support::passing().0;
     std::thread::scope(|scope| {
         for number in 0..8 {
             scope.spawn(move || {

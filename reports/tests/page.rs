@@ -262,7 +262,8 @@ fn a_finding_that_was_narrowed_down_later_stands_where_it_was_seen() {
     let mut finding = support::lost_write();
     finding.time_ns = 20_000_000_000;
     for (place, operation) in (0..).zip(&mut finding.operations) {
-        (operation.invoked, operation.completed) = (Seq(2 * place), Some(Seq(2 * place + 1)));
+        operation.invoked = Seq(2 * place);
+        operation.completed = Some(Seq(2 * place + 1));
         operation.invoked_ns = untimed(operation.invoked);
         operation.completed_ns = operation.completed.map(untimed);
     }

@@ -155,7 +155,8 @@ fn junit_tells_kinds_of_trouble_apart() {
     ]
     .map(|(class, verdict)| {
         let mut property = property.clone();
-        (property.class, property.verdict) = (class, verdict);
+        property.class = class;
+        property.verdict = verdict;
         property
     })
     .to_vec();

@@ -178,7 +178,8 @@ fn a_correct_store_passes_and_a_timeout_is_indeterminate() {
 
 #[test]
 fn an_own_fault_is_injected_undone_and_named_in_the_finding() {
-    let (directory, counter) = (TempDir::new().unwrap(), Counter::default());
+    let directory = TempDir::new().unwrap();
+    let counter = Counter::default();
     let fault = Reset(Some(counter.clone()), Arc::default());
     let result = builder(&directory, &counter, 3.0)
         .check(Closure(unique))
@@ -201,7 +202,8 @@ fn an_own_fault_is_injected_undone_and_named_in_the_finding() {
 
 #[test]
 fn a_fault_without_effect_is_undone_and_is_missing_coverage() {
-    let (directory, fault) = (TempDir::new().unwrap(), Reset::default());
+    let directory = TempDir::new().unwrap();
+    let fault = Reset::default();
     let builder = builder(&directory, &Counter::default(), 3.0).check(Closure(unique));
     let result = builder.fault(fault.clone()).run().unwrap();
     assert_eq!(result.outcome(), RunOutcome::InsufficientCoverage, "{result}");
@@ -223,7 +225,8 @@ fn a_check_that_panics_is_a_harness_error() {
 
 #[test]
 fn parts_that_do_not_fit_are_rejected_before_anything_starts() {
-    let (directory, counter) = (TempDir::new().unwrap(), Counter::default());
+    let directory = TempDir::new().unwrap();
+    let counter = Counter::default();
     let base = || builder(&directory, &counter, 1.0);
     let checked = || base().check(Closure(unique));
     for (builder, expected) in [

@@ -73,7 +73,8 @@ pub fn run(seed: u64, seconds: u64, acks_before_sync: bool, keep_trace: bool) ->
         .filter(|key| !map.contains_key(*key))
         .cloned()
         .collect();
-    let (acknowledged, findings) = (acknowledged.len(), world.findings().1);
+    let acknowledged = acknowledged.len();
+    let findings = world.findings().1;
     Outcome {
         acknowledged,
         lost,

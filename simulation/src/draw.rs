@@ -60,7 +60,8 @@ impl Delay {
         } else {
             (self.min, self.max)
         };
-        let (from, to) = (nanos(from), nanos(to));
+        let from = nanos(from);
+        let to = nanos(to);
         from.saturating_add(below(rng, to.saturating_sub(from).saturating_add(1)))
     }
 }

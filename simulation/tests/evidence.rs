@@ -60,7 +60,8 @@ fn a_listener_sees_the_durable_disk_at_the_instant_of_the_event() {
         std::future::pending().await
     });
     let durable = Arc::new(Mutex::new(Vec::new()));
-    let (heard, looked) = (Arc::clone(&durable), world.clone());
+    let heard = Arc::clone(&durable);
+    let looked = world.clone();
     world.listen(move |event| {
         let length = looked.durable_image(N1).len("log");
         heard

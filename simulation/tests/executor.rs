@@ -382,9 +382,11 @@ fn clocks_drift_leap_and_wake_their_sleepers() {
     let world = simulation.world();
     let woken = Log::default();
     for (node, seconds) in [(1, 10), (2, 10), (3, 10)] {
-        let (woken, world_in) = (Arc::clone(&woken), world.clone());
+        let woken = Arc::clone(&woken);
+        let world_in = world.clone();
         world.boot(NodeId(node), move |env| {
-            let (woken, world) = (Arc::clone(&woken), world_in.clone());
+            let woken = Arc::clone(&woken);
+            let world = world_in.clone();
             async move {
                 let before = env.clock().monotonic();
                 SimRuntime::sleep(SECOND * seconds).await;

@@ -78,7 +78,8 @@ impl Pair {
 
     /// Calls the second node from the first one, and returns the response and its duration.
     fn call(&mut self, method: &'static str, body: &'static str) -> (Result<Bytes, CallError>, Duration) {
-        let (env, start) = (self.env(), self.world.now());
+        let env = self.env();
+        let start = self.world.now();
         let call = env.transport().call(M2, method, Bytes::from(body), SECOND);
         let answer = self.simulation.run_until(SECOND * 60, call).expect("it ends");
         (answer, self.world.now() - start)
@@ -269,7 +270,9 @@ fn a_call_said_to_be_refused_is_never_executed() {
     for seed in 0..20 {
         let mut pair = Pair::new(seed);
         pair.set(P1, P2, |link| {
-            (link.duplication, link.reordering, link.loss) = (0.5, 0.5, 0.05);
+            link.duplication = 0.5;
+            link.reordering = 0.5;
+            link.loss = 0.05;
             link.reordering_max = SECOND / 2;
         });
         let world = pair.world.clone();
@@ -328,7 +331,8 @@ fn a_slow_link_keeps_little_back() {
     let calls = async {
         let body = Bytes::from(vec![b'x'; 936]);
         let calls = (0..20).map(|_| {
-            let (env, body) = (env.clone(), body.clone());
+            let env = env.clone();
+            let body = body.clone();
             async move { env.transport().call(M2, "echo", body, SECOND).await }
         });
         futures_util::future::join_all(calls).await
@@ -365,7 +369,8 @@ fn a_stream_keeps_order_over_a_lossy_link_and_closes_in_good_order() {
 #[test]
 fn a_stream_that_was_stuck_breaks_as_a_whole() {
     let mut pair = Pair::new(1);
-    let (env, world) = (pair.env(), pair.world.clone());
+    let env = pair.env();
+    let world = pair.world.clone();
     let talk = async {
         let mut stream = env.transport().stream(M2, "echo").await.expect("accepted");
         stream.send(Bytes::from("1")).await.expect("sent");
@@ -394,7 +399,8 @@ fn a_stream_that_was_stuck_breaks_as_a_whole() {
 #[test]
 fn a_stream_breaks_with_its_other_end() {
     let mut pair = Pair::new(1);
-    let (env, world) = (pair.env(), pair.world.clone());
+    let env = pair.env();
+    let world = pair.world.clone();
     let talk = async {
         let mut stream = env.transport().stream(M2, "echo").await.expect("accepted");
         world.crash(N2, Crash::PROCESS);
@@ -421,7 +427,8 @@ fn a_stream_breaks_with_its_other_end() {
 #[test]
 fn a_sender_waits_for_a_slow_reader() {
     let mut pair = Pair::new(1);
-    let (env, world) = (pair.env(), pair.world.clone());
+    let env = pair.env();
+    let world = pair.world.clone();
     let talk = async {
         let mut stream = env.transport().stream(M2, "echo").await.expect("accepted");
         world.pause(N2);

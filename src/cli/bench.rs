@@ -65,7 +65,9 @@ pub fn run(args: BenchArgs) -> Exit {
     benchmark.nodes = nodes;
     benchmark.operations = args.operations;
     benchmark.outstanding = args.outstanding;
-    (benchmark.time, benchmark.rounds, benchmark.runs_dir) = (args.time, args.rounds, args.runs_dir);
+    benchmark.time = args.time;
+    benchmark.rounds = args.rounds;
+    benchmark.runs_dir = args.runs_dir;
     let interrupted = interrupt::flag()?;
     let mut is_first = true;
     benchmark.run(&interrupted, &mut |comparison| {
@@ -84,7 +86,8 @@ fn row([operation, outstanding, system]: [&str; 3], [rate, median, p99, cpu]: [S
 
 /// Prints a line with the medians of each system, and their ratio.
 fn print(comparison: &Comparison) {
-    let (operation, outstanding) = (comparison.operation.to_string(), comparison.outstanding.to_string());
+    let operation = comparison.operation.to_string();
+    let outstanding = comparison.outstanding.to_string();
     let mut medians = Vec::new();
     for (system, costs) in &comparison.systems {
         let sorted = [0, 1, 2, 3].map(|column| {

@@ -218,7 +218,8 @@ pub fn run(mut args: CheckArgs) -> Exit {
     }
     results::update_index(&args.runs_dir);
     if args.files.len() > 1 && !args.json {
-        let (count, verdict) = (args.files.len(), verdict_of_rank(worst.0));
+        let count = args.files.len();
+        let verdict = verdict_of_rank(worst.0);
         terminal::closing(&format!("{verdict}  worst result of {count} histories"));
     }
     Ok(worst.1)
@@ -351,7 +352,8 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     let read_after = limits.taken();
     let mut initial = args.initial.clone();
     let is_loaded = matches!(read, ReadHistory::Loaded(..));
-    let (mut sample, mut inserted) = (None, 0);
+    let mut sample = None;
+    let mut inserted = 0;
     let (events, counted, mut judgement) = match read {
         ReadHistory::Checked(streamed, first) => {
             sample = first;
@@ -386,7 +388,8 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
         }
     };
     if let Some(interpretation) = &interpretation {
-        let (history, options) = (history.as_path(), &args.read_options());
+        let history = history.as_path();
+        let options = &args.read_options();
         let check_other = |stream| outcome_of(args, stream, (&specification, model), &limits);
         let reading = Reading {
             history,
@@ -412,7 +415,8 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     }
     watched.is_judged();
     // Each injected error takes as long to check as the history, or longer.
-    let (check_time, time_left) = (limits.taken() - read_after, limits.time_left());
+    let check_time = limits.taken() - read_after;
+    let time_left = limits.time_left();
     let has_time = time_left > 8 * check_time;
     let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
     let source = Source {
@@ -467,7 +471,8 @@ fn outcome_of(
     limits: &Limits,
 ) -> Option<Outcome> {
     let inferred = stream.specification().filter(|_| args.spec.is_none());
-    let (specification, mut events) = (inferred.unwrap_or(specification), stream.read_all().ok()?);
+    let specification = inferred.unwrap_or(specification);
+    let mut events = stream.read_all().ok()?;
     if let Some(value) = &args.initial {
         put_first(&mut events, specification, value).ok()?;
     }
@@ -583,7 +588,8 @@ fn read<'a>(
     let options = args.read_options();
     let mut stream = open(history, &options)?;
     let model = foreign::model(args.consistency, &stream, history)?;
-    let (origin, interpretation) = (Origin::of(&stream, history, &options), stream.interpretation().cloned());
+    let origin = Origin::of(&stream, history, &options);
+    let interpretation = stream.interpretation().cloned();
     let target = |specification| CheckTarget {
         specification,
         model,
@@ -645,7 +651,9 @@ fn read<'a>(
                     ));
                 }
                 // It needs a search, or its events are out of order or malformed: the whole history is loaded.
-                (stream, events, can_stream) = (again(&stream)?, Vec::new(), false);
+                stream = again(&stream)?;
+                events = Vec::new();
+                can_stream = false;
                 continue;
             }
             // The engines for streams know only the order of events, which lacks that of a client's tied operations.

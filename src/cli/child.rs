@@ -80,7 +80,8 @@ fn follow_parent(args: &ChildArgs) -> Result<(), (u8, String)> {
     if let Err(errno) = set_pdeathsig(Signal::SIGKILL) {
         return Err((NO_PARENT, format!("the system refuses a death signal: {errno}")));
     }
-    let (parent, now) = (args.parent, getppid().as_raw());
+    let parent = args.parent;
+    let now = getppid().as_raw();
     if now != parent {
         return Err((
             NO_PARENT,

@@ -140,7 +140,8 @@ fn keep(args: ClusterArgs, system: System, kinds: BTreeSet<FaultKind>) -> anyhow
             status!("seed {seed}");
         }
         let stop = AtomicBool::new(false);
-        let (began, active) = (Instant::now(), ActiveFaults::default());
+        let began = Instant::now();
+        let active = ActiveFaults::default();
         let printer = FaultPrinter { began, active };
         let faults = async {
             if !kinds.is_empty() {

@@ -52,7 +52,8 @@ impl Follow<'_> {
         let mut follow = online::follow(specification).ok_or_else(|| {
             anyhow!("{specification:?} needs the complete history; remove --follow, or choose another --spec")
         })?;
-        let (mut violations, mut done) = (0usize, 0u64);
+        let mut violations = 0usize;
+        let mut done = 0u64;
         let mut look = |event: EventView<'_>| -> anyhow::Result<()> {
             done += u64::from(matches!(event, EventView::End(end) if end.ending == Ending::Ok));
             let violation = follow
@@ -136,8 +137,10 @@ impl Follow<'_> {
             RunOutcome::InsufficientCoverage => "no operation observed a value",
             _ => "linearizable",
         };
-        let (operations, keys) = (plural(followed.operations, "operation"), counted(followed.keys, "key"));
-        let (verdict, reads) = (terminal::verdict(outcome), grouped(followed.reads));
+        let operations = plural(followed.operations, "operation");
+        let keys = counted(followed.keys, "key");
+        let verdict = terminal::verdict(outcome);
+        let reads = grouped(followed.reads);
         lines.push(format!(
             "{verdict}  {result}: {operations} on {keys}, of which {reads} observed a value"
         ));

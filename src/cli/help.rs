@@ -291,7 +291,8 @@ pub fn command() -> Command {
     for (path, examples) in EXAMPLES {
         command = with_examples(command, &path.split(' ').collect::<Vec<_>>(), examples);
     }
-    let (header, literal) = (STYLES.get_header(), STYLES.get_literal());
+    let header = STYLES.get_header();
+    let literal = STYLES.get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, commands) in groups(&command) {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");

@@ -63,11 +63,14 @@ pub fn run(args: &QuorumArgs) -> Exit {
     }
     run_dir::writable(&args.report.runs_dir, "quorum")?;
     let mut quorum = Quorum::new(system, first.try_into()?..=last.try_into()?);
-    (quorum.silence, quorum.recall, quorum.runs_dir) = (args.silence, args.recall, args.report.runs_dir.clone());
+    quorum.silence = args.silence;
+    quorum.recall = args.recall;
+    quorum.runs_dir = args.report.runs_dir.clone();
     let interrupted = interrupt::flag()?;
     let report = quorum.run(&interrupted, &|result| status!("{}: {}", result.title, result.detail))?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
-    let (system, recall) = (shell_word(&args.system), if args.recall { " --recall" } else { "" });
+    let system = shell_word(&args.system);
+    let recall = if args.recall { " --recall" } else { "" };
     let command = format!("quorum --nodes {first}..{last} --system {system}{planted}{recall}");
     Ok(args.report.finish(report, &command)?)
 }

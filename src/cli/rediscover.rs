@@ -114,8 +114,10 @@ pub fn run(args: &RediscoverArgs) -> Exit {
         return Ok(0);
     }
     let mut search = Search::default();
-    (search.budget, search.silence) = (args.budget, args.silence);
-    (search.seed, search.runs_dir) = (args.seed, args.runs_dir.clone());
+    search.budget = args.budget;
+    search.silence = args.silence;
+    search.seed = args.seed;
+    search.runs_dir = args.runs_dir.clone();
     search.allow(args.coverage.clone());
     answer!("| issue | effect | found in | not found in | flags |");
     answer!("|---|---|---|---|---|");

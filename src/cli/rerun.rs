@@ -398,7 +398,8 @@ fn starting_at<'a>(words: &'a [String], commands: &[&str]) -> Option<&'a [String
 
 /// Removes flags together with their values. Words after `--` belong to another program, and are kept.
 fn without_flags(words: &[String], flags: &[&str]) -> Vec<String> {
-    let (mut kept, mut words) = (Vec::new(), words.iter().cloned());
+    let mut kept = Vec::new();
+    let mut words = words.iter().cloned();
     while let Some(word) = words.next() {
         match word.split_once('=') {
             None if word == "--" => kept.extend([word].into_iter().chain(words.by_ref())),

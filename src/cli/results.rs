@@ -100,7 +100,8 @@ pub fn print(report: &Report, dir: &Path, json: bool) {
 /// Returns the run or campaign that finished last.
 pub fn newest(runs_dir: &Path) -> anyhow::Result<index::Entry> {
     index::newest(runs_dir).with_context(|| {
-        let (dir, program) = (runs_dir.display(), program());
+        let dir = runs_dir.display();
+        let program = program();
         format!("{dir} has no finished runs; start one with `{program} run`, or pass --runs-dir")
     })
 }

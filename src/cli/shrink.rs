@@ -87,7 +87,8 @@ pub fn run(args: ShrinkArgs) -> Exit {
         0 => counted(faults, "fault"),
         _ => format!("{} and {}", counted(faults, "fault"), counted(triggers, "trigger")),
     });
-    let (failed, of) = (shrunk.confirmed, shrunk.confirmations);
+    let failed = shrunk.confirmed;
+    let of = shrunk.confirmations;
     answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
     print_faults(&shrunk.steps);
     for trigger in &shrunk.triggers {

@@ -67,7 +67,8 @@ fn every_answer_is_etcds() {
         let mut ours = KvClient::new(api::router(state.clone(), || Duration::ZERO));
         let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-        let (mut refused, mut other_error) = (0, 0);
+        let mut refused = 0;
+        let mut other_error = 0;
         let calls = calls();
         for number in 0..calls {
             let newest = state.with_state(Kv::revision).0;
@@ -110,7 +111,8 @@ fn every_event_is_etcds() {
         let mut ours = Clients::new(api::router(state.clone(), || Duration::ZERO));
         let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-        let (mut events, mut canceled) = (0, 0);
+        let mut events = 0;
+        let mut canceled = 0;
         for round in 0..calls() * 3 / 100 {
             // Responses to a watch that has ended count against its connection.
             if round % 50 == 49 {
@@ -157,10 +159,8 @@ fn every_event_is_etcds() {
             ours.mark(&watch.key).await;
             theirs.mark(&watch.key).await;
             let last = state.with_state(Kv::revision).0 - i64::from(watch.filters == [1]);
-            let (found, expected) = (
-                received(our_stream, last, "ours").await,
-                received(their_stream, last, "etcd").await,
-            );
+            let found = received(our_stream, last, "ours").await;
+            let expected = received(their_stream, last, "etcd").await;
             assert_eq!(found, expected, "left is ours, right etcd's; {watch:?}");
             events += found.events.len();
             canceled += usize::from(found.compact_revision > 0);

@@ -70,7 +70,8 @@ fn a_write_waits_for_the_successor_of_a_dead_leader() {
         let dead = places.clone().find(|place| group.nodes[*place].id() == leader.id());
         group.kill(dead.expect("a member")).await;
         let puts = places.filter(|place| Some(*place) != dead).map(|place| {
-            let (group, key) = (&group, format!("k{place}"));
+            let group = &group;
+            let key = format!("k{place}");
             async move { group.put(&group.nodes[place], LONG, &key, "after").await }
         });
         let mut revisions = futures_util::future::join_all(puts).await;

@@ -31,7 +31,8 @@ fn a_lonely_follower_answers_no_linearizable_read_unless_a_defect_lets_it() {
             let mut stale = 0;
             for try_ in 0..TRIES {
                 let leader = group.leader().await;
-                let (old, new) = (format!("old {try_}"), format!("new {try_}"));
+                let old = format!("old {try_}");
+                let new = format!("new {try_}");
                 group.put(&leader, LONG, "k", &old).await.expect("a leader is there");
                 let follower = group.nodes.iter().find(|node| node.id() != leader.id());
                 let follower = follower.expect("three members");
@@ -103,7 +104,8 @@ fn an_unanswered_write_is_indeterminate_and_sent_once_unless_a_defect_knows_bett
             Some(Defect::LostAnswerTakenForRefusal),
         ] {
             let group = Group::start(defect.into_iter().collect()).await;
-            let (mut refused, mut repeated) = (0, 0);
+            let mut refused = 0;
+            let mut repeated = 0;
             for _ in 0..TRIES {
                 let leader = group.leader().await;
                 let follower = group.nodes.iter().find(|node| node.id() != leader.id());

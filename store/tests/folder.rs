@@ -34,7 +34,8 @@ fn quick() -> Options {
 
 async fn put_all(group: &Group, through: usize, numbers: std::ops::Range<usize>) {
     for number in numbers {
-        let (key, value) = (format!("k{number}"), format!("{number:0>3000}"));
+        let key = format!("k{number}");
+        let value = format!("{number:0>3000}");
         at_last(|| group.put(&group.nodes[through], LONG, &key, &value)).await;
     }
 }
@@ -124,7 +125,8 @@ fn a_damaged_folder_is_refused_or_serves_everything() {
             assert!(paths.iter().any(|path| path.starts_with(kind)), "{kind} in {paths:?}");
         }
         let older = |path: &str| old.paths().iter().any(|other| other == path).then(|| old.content(path));
-        let (mut refused, mut served) = (0, 0);
+        let mut refused = 0;
+        let mut served = 0;
         for path in &paths {
             for (what, damage) in damages(content(&whole, path), older(path)) {
                 // Alone, and with the watermark gone or old as well.
@@ -300,7 +302,8 @@ fn a_member_that_lost_its_folder_does_not_vote() {
 #[test]
 fn a_folder_from_yesterday_is_refused_by_what_the_leader_knows() {
     block_on(async {
-        let (mut group, place) = (Group::steady(3, quick()).await, 1);
+        let mut group = Group::steady(3, quick()).await;
+        let place = 1;
         put_all(&group, 0, 0..3).await;
         let yesterday = group.kill(place).await;
         group

@@ -37,7 +37,8 @@ proptest! {
 
     #[test]
     fn answers_are_those_of_the_model(calls in vec(requests::call(REVISIONS), 1..40)) {
-        let (mut kv, mut model) = (Kv::new(), Model { changes: Vec::new(), revision: 1, compacted: -1 });
+        let mut kv = Kv::new();
+        let mut model = Model { changes: Vec::new(), revision: 1, compacted: -1 };
         for call in calls {
             step(&mut kv, &mut model, call)?;
             prop_assert_eq!(kv.revision().0, model.revision);
@@ -264,7 +265,8 @@ impl Model {
 
     fn txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
         let before = self.clone();
-        let (length, state) = (self.changes.len(), self.now());
+        let length = self.changes.len();
+        let state = self.now();
         before.check_all(request, &state, &|operation| match operation {
             Op::RequestPut(put) if put.lease != 0 => Err(KvError::LeaseNotFound),
             Op::RequestPut(put) if (put.ignore_value || put.ignore_lease) && !state.contains_key(&put.key) => {

@@ -43,7 +43,8 @@ fn a_lease_that_a_new_leader_grants_ends_in_its_time() {
 fn a_follower_that_lags_tells_the_time_and_the_keys_of_a_lease() {
     TokioRuntime::new(2).block_on(async {
         let group = Group::steady(3, Options::default()).await;
-        let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+        let leader = &group.nodes[0];
+        let follower = &group.nodes[1];
         group.withhold("raft/append", follower.id());
         let grant = pb::LeaseGrantRequest { id: 7, ttl: 6000 };
         let granted = LeaseService::new(leader.clone()).grant(group.within(LONG), grant).await;

@@ -103,7 +103,8 @@ fn writes_are_committed_in_the_middle_of_large_reads() {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];
         fill(node).await;
-        let (kv, maintenance) = (KvService::new(node.clone()), MaintenanceService::new(node.clone()));
+        let kv = KvService::new(node.clone());
+        let maintenance = MaintenanceService::new(node.clone());
         let in_txn = pb::TxnRequest {
             success: vec![pb::RequestOp {
                 request: Some(Op::RequestRange(all_keys())),
@@ -235,7 +236,8 @@ fn the_quota_alarm_stops_puts_on_all_members_until_it_ends() {
             ..Options::default()
         };
         let group = Group::steady(3, options).await;
-        let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+        let leader = &group.nodes[0];
+        let follower = &group.nodes[1];
         let value = "x".repeat(100_000);
         let alarm = |node: &Member, action: AlarmAction| {
             let service = MaintenanceService::new(node.clone());
@@ -282,7 +284,8 @@ fn members_with_different_quotas_apply_the_same_entries() {
         let mut group = Group::steady(3, Options::default()).await;
         group.options.quota_bytes = 10_000;
         group.restart(2).await;
-        let (leader, small) = (&group.nodes[0], &group.nodes[2]);
+        let leader = &group.nodes[0];
+        let small = &group.nodes[2];
         group.put(leader, LONG, "k", &"x".repeat(100_000)).await.expect("fits");
         let digest = |node: &Member| node.with_state(|kv| kv.digest());
         until("the entry is applied", || digest(small) == digest(leader)).await;

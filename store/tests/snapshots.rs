@@ -50,7 +50,8 @@ fn members_restart_from_their_snapshots() {
         for round in 0..3 {
             let leader = group.leader().await;
             for number in 0..50 {
-                let (key, value) = (format!("k{}", number % 7), format!("{round}-{number}"));
+                let key = format!("k{}", number % 7);
+                let value = format!("{round}-{number}");
                 at_last(|| group.put(&leader, LONG, &key, &value)).await;
             }
             let before = agreed(&group).await;
@@ -105,7 +106,8 @@ fn a_member_that_lags_behind_the_purged_log_gets_a_snapshot() {
         group.cut(id, Cut::Refused);
         let leader = group.leader().await;
         for number in 0..80 {
-            let (key, value) = (format!("k{number}"), format!("{number:0>50000}"));
+            let key = format!("k{number}");
+            let value = format!("{number:0>50000}");
             at_last(|| group.put(&leader, LONG, &key, &value)).await;
         }
         for _ in 0..3 {

@@ -198,8 +198,10 @@ async fn every_answer_to_every_user_is_etcds() {
         ..UserSettings::default()
     };
     let router = api::router_with(state.clone(), || Duration::ZERO, WatchSettings::default(), users);
-    let (mut ours, mut theirs) = (Store::new(router), Store::new(etcd.connect().await));
-    let (mut permitted, mut denied) = (0, 0);
+    let mut ours = Store::new(router);
+    let mut theirs = Store::new(etcd.connect().await);
+    let mut permitted = 0;
+    let mut denied = 0;
     for steps in [&STEPS[..], &LATER[..]] {
         for (user, step) in steps {
             let since: &[u32] = match step {

@@ -177,7 +177,8 @@ fn a_batch_cut_by_a_crash_is_dropped_as_a_whole() {
             let [(before, image), (after, _)] = pair else {
                 unreachable!("windows of two")
             };
-            let (old, new) = (before.content(FIRST_SEGMENT), after.content(FIRST_SEGMENT));
+            let old = before.content(FIRST_SEGMENT);
+            let new = after.content(FIRST_SEGMENT);
             let start = (0..new.len())
                 .find(|&at| old[at] != new[at])
                 .expect("it was written to");
@@ -453,7 +454,8 @@ fn purged_segments_are_removed_and_the_rest_recovers() {
 }
 
 async fn content_of(stored: &StoredSnapshot<MemoryEnv>) -> Vec<Bytes> {
-    let (mut chunks, mut all) = (stored.chunks(), Vec::new());
+    let mut chunks = stored.chunks();
+    let mut all = Vec::new();
     while let Some(chunk) = chunks.next().await.expect("reads") {
         all.push(chunk);
     }

@@ -30,7 +30,8 @@ fn node(member: MemberId) -> NodeId {
 impl Simulated {
     /// Starts the other member. Its later incarnations run the same program.
     fn boot_there(&self) {
-        let (script, serves_streams) = (self.script.clone(), Arc::clone(&self.serves_streams));
+        let script = self.script.clone();
+        let serves_streams = Arc::clone(&self.serves_streams);
         let program = move |env: SimEnv| {
             let calls = script.clone();
             env.serve(move |_, method, body| calls.clone().answer(method.to_owned(), body));

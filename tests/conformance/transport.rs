@@ -195,7 +195,8 @@ fn a_stream_keeps_its_order_in_both_directions<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let mut stream = env.transport().stream(THERE, "echo").await.expect("opened");
-        let (mut sent, mut received) = (0_u32, 0_u32);
+        let mut sent = 0_u32;
+        let mut received = 0_u32;
         while received < 500 {
             while sent < 500 && sent < received + 20 {
                 stream.send(sent.to_be_bytes().to_vec().into()).await.expect("sent");

@@ -30,10 +30,8 @@ fn is_installed(program: &str) -> bool {
 
 /// Returns a copy of the example, with these replacements in its system file.
 fn example(replacements: &[(&str, &str)]) -> TempDir {
-    let (source, copy) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/fenced-stream"),
-        TempDir::new().unwrap(),
-    );
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/fenced-stream");
+    let copy = TempDir::new().unwrap();
     for name in ["store.toml", "server.py", "client.py", "check.py"] {
         fs::copy(source.join(name), copy.path().join(name)).unwrap();
     }

@@ -53,7 +53,8 @@ fn assert_harness_error(flags: &str, command: &str, sabotage: impl FnOnce(u32), 
 
     let output = run.wait_with_output().expect("it exits");
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
-    let (headline, log) = (report["verdict"]["headline"].to_string(), log());
+    let headline = report["verdict"]["headline"].to_string();
+    let log = log();
     assert_eq!(output.status.code(), Some(4), "{headline}\n{log}");
     assert!(headline.contains(cause) && log.contains(cause), "{headline}\n{log}");
     assert!(!log.contains("Liveness"), "{log}");

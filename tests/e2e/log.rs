@@ -27,7 +27,8 @@ fn finds(bug: &str, expected: Option<AnomalyClass>) {
     let system = format!("--system={SYSTEM}:bug={bug}");
     let arguments: Vec<&str> = ["run", &system].into_iter().chain(flags.split(' ')).collect();
     let Some(output) = tribunal(&arguments) else { return };
-    let (out, err) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
+    let out = &output.stdout;
+    let err = String::from_utf8_lossy(&output.stderr);
     let report = Report::from_json(&String::from_utf8_lossy(out)).unwrap_or_else(|error| panic!("{error}: {err}"));
     let classes: Vec<AnomalyClass> = report.findings.iter().map(|finding| finding.class).collect();
     let code = i32::from(expected.is_some());

@@ -60,16 +60,17 @@ fn register_check() -> ModelCheck<Register> {
 fn history(seed: u64) -> Vec<Event> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let value = |rng: &mut ChaCha8Rng| Value::from(Some(rng.random_range(0..3_i64)).filter(|value| *value > 0));
-    let (mut events, mut open, mut left) = (Vec::new(), Vec::new(), rng.random_range(2..=8));
+    let mut events = Vec::new();
+    let mut open = Vec::new();
+    let mut left = rng.random_range(2..=8);
     while left > 0 || !open.is_empty() {
-        let (seq, time_ns) = (Seq(events.len() as u64), events.len() as u64);
+        let seq = Seq(events.len() as u64);
+        let time_ns = events.len() as u64;
         if left > 0 && (open.is_empty() || rng.random_bool(0.6)) {
             left -= 1;
             let key = ("key", Value::from(if rng.random_bool(0.85) { "a" } else { "b" }));
-            let (written, expect) = (
-                ("value", rng.random_range(1..3_i64).into()),
-                ("expect", value(&mut rng)),
-            );
+            let written = ("value", rng.random_range(1..3_i64).into());
+            let expect = ("expect", value(&mut rng));
             let (function, input, output) = match rng.random_range(0..3) {
                 0 => ("read", Value::map([key]), value(&mut rng)),
                 1 => ("write", Value::map([key, written]), Value::Null),
@@ -79,7 +80,9 @@ fn history(seed: u64) -> Vec<Event> {
                     Value::map([("swapped", rng.random_bool(0.5).into())]),
                 ),
             };
-            let (process, node, function) = (ProcessId(left), NodeId(1), function.to_owned());
+            let process = ProcessId(left);
+            let node = NodeId(1);
+            let function = function.to_owned();
             events.push(Event::Invoke(Invocation {
                 seq,
                 time_ns,

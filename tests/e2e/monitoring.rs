@@ -59,7 +59,8 @@ impl Member {
         let pid = std::process::id();
         let host = |number: usize| format!("127.{}.{}.{}", 100 + pid / 250 % 20, pid % 250, 10 * cluster + number);
         let peers: Vec<_> = (1..=3).map(|n| format!("n{n}=http://{}:2380", host(n))).collect();
-        let (own, peers) = (host(number), peers.join(","));
+        let own = host(number);
+        let peers = peers.join(",");
         let words = format!(
             "node --name n{number} --initial-cluster {peers} --listen-client-urls http://{own}:2379 \
              --listen-peer-urls http://{own}:2380 --heartbeat-interval 50 --election-timeout 500 \
@@ -185,10 +186,8 @@ fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
         "a password or its hash: {log}"
     );
 
-    let (seen, failures) = (
-        first.events().len(),
-        first.metric("etcd_network_peer_sent_failures_total", &[]),
-    );
+    let seen = first.events().len();
+    let failures = first.metric("etcd_network_peer_sent_failures_total", &[]);
     drop(second);
     first.logs(seen, "warn", "peer is unreachable");
     assert!(first.metric("etcd_network_peer_sent_failures_total", &[]) > failures);

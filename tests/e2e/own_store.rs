@@ -210,7 +210,8 @@ fn a_client_that_breaks_the_protocol_is_named() {
     }
     let print = "    print(json.dumps({\"src\"";
     let raw = |bytes: &str| format!("    sys.stdout.buffer.write({bytes})\n    sys.stdout.flush()\n{print}");
-    let (binary, long) = (raw("b'\\xff\\xfe\\n'"), raw("b'x' * (20 << 20) + b'\\n'"));
+    let binary = raw("b'\\xff\\xfe\\n'");
+    let long = raw("b'x' * (20 << 20) + b'\\n'");
     let half = raw("b'{\"src\"'").replace(print, &format!("    sys.exit()\n{print}"));
     let twice = format!("    print(json.dumps({{\"src\": \"n\", \"dest\": \"c\", \"body\": body}}))\n{print}");
     doctor_says(&[

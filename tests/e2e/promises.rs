@@ -63,10 +63,8 @@ impl Store {
             .current_dir(self.0.path())
             .output()
             .expect("it runs");
-        let (out, err) = (
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr),
-        );
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         let report = Report::from_json(&out).unwrap_or_else(|error| panic!("{error}: {err}"));
         assert_eq!(output.status.code(), Some(code), "{:#?}\n{err}", report.properties);
         report

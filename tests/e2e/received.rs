@@ -422,7 +422,8 @@ fn change(place: &Place, folder: &Path, rng: &mut ChaCha8Rng) -> String {
             (format!("cut to {length} bytes"), bytes[..length].to_vec())
         }
         4 => {
-            let (at, byte) = (rng.random_range(0..=bytes.len()), rng.random());
+            let at = rng.random_range(0..=bytes.len());
+            let byte = rng.random();
             let changed = [&bytes[..at], &[byte], &bytes[(at + 1).min(bytes.len())..]].concat();
             (format!("byte {at} is {byte}"), changed)
         }

@@ -70,7 +70,9 @@ fn a_seed_is_the_same_run_in_every_process_and_place() {
         let files = files(&run_dir(runs.path(), "run"));
         (files, fs::read(&trace).expect("a trace"))
     };
-    let (first, again, other) = (run("11"), run("11"), run("12"));
+    let first = run("11");
+    let again = run("11");
+    let other = run("12");
     assert!(
         first.1.len() > 100_000,
         "a trace of {} bytes tells little",
@@ -125,7 +127,8 @@ fn a_planted_bug_is_found_replayed_and_shrunk() {
     assert!(shrunk.status.success(), "{}", text(&shrunk));
     let small = run_dir(runs.path(), "shrink");
     let load = |dir: &Path| SimulatedPlan::load(&dir.join("simulation.json")).expect("a plan");
-    let (before, after) = (load(Path::new(&dir)), load(&small));
+    let before = load(Path::new(&dir));
+    let after = load(&small);
     assert!(after.schedule.steps.len() <= before.schedule.steps.len());
     let operations: usize = after.kept.expect("a list").values().map(Vec::len).sum();
     assert!(operations < 60, "{operations} operations are left: {}", text(&shrunk));

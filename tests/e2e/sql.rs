@@ -86,7 +86,8 @@ fn rejects_bad_logins_before_the_run(server: &Server, directory: &Path) {
 }
 
 fn keeps_its_promises_and_leaves_nothing(server: &Server, promises: [&str; 4]) {
-    let (directory, before) = (TempDir::new().unwrap(), server.contents());
+    let directory = TempDir::new().unwrap();
+    let before = server.contents();
     let directory = directory.path();
     let url = server.app_url();
     rejects_bad_logins_before_the_run(server, directory);
@@ -177,9 +178,11 @@ async fn set_up(server: &Server, workload: &str, name: &str, cut_at: &'static st
 async fn through_proxy(address: String, cut_at: &'static str) -> std::io::Result<TcpStream> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let own = TcpStream::connect(listener.local_addr()?).await?;
-    let (mut client, mut server) = (listener.accept().await?.0, TcpStream::connect(address).await?);
+    let mut client = listener.accept().await?.0;
+    let mut server = TcpStream::connect(address).await?;
     tokio::spawn(async move {
-        let (mut request, mut response) = ([0; 4096], [0; 4096]);
+        let mut request = [0; 4096];
+        let mut response = [0; 4096];
         loop {
             tokio::select! {
                 Ok(length @ 1..) = client.read(&mut request) => {

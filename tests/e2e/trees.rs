@@ -123,7 +123,8 @@ async fn inject(target: &mut ClusterTarget, fault: &Fault) {
 async fn faults_reach_daemons(mode: NetworkMode) {
     let folder = Folder::new("[node]\ncommand = 'python3 -S tree.py {folder} {name} {client}'\n");
     let cluster = folder.start(mode, program().as_ref()).await;
-    let (mut target, select) = (cluster.target(), || Select::All);
+    let mut target = cluster.target();
+    let select = || Select::All;
     let continued = || TREE.map(|process| folder.read(process).continued);
     assert_eq!(continued(), [0, 0]);
 
@@ -155,7 +156,8 @@ async fn faults_reach_daemons(mode: NetworkMode) {
     let wall_jump = (ClockEffect::WallJump { by_ms: -DAY_MS }, [-1, -1, 0]);
     let jump = (ClockEffect::Jump { by_ms: DAY_MS as u64 }, [1, 1, 1]);
     for (effect, days) in [wall_jump, jump].into_iter().filter(|_| cfg!(target_arch = "x86_64")) {
-        let (select, child) = (select(), format!("child{}", days[0]));
+        let select = select();
+        let child = format!("child{}", days[0]);
         let clock = Fault::Clock { select, effect };
         inject(&mut target, &clock).await;
         folder
@@ -273,7 +275,8 @@ async fn a_pause_by_commands_has_no_effect_while_the_node_responds() {
         "[node]\ncommand = 'python3 -S tree.py {folder} {name} {client}'\n[fault.pause]\nstart = 'true'\nstop = 'true'\n",
     );
     let cluster = folder.start(NetworkMode::Proxy, program().as_ref()).await;
-    let (mut target, pause) = (cluster.target(), Fault::Pause { select: Select::All });
+    let mut target = cluster.target();
+    let pause = Fault::Pause { select: Select::All };
     target.start(&pause, N1).await.expect("it starts");
     let deadline = Instant::now() + BOUND;
     while !matches!(target.effect(&pause, N1).await, Effect::NotYet(reason) if reason.contains("still responds")) {

@@ -29,7 +29,8 @@ fn toy(bug: &str, more: &str) -> Option<TempDir> {
         .replace("BUG", bug)
         .replace("python3", &python)
         + more;
-    let (server, client) = (include_str!("crash_window/server.py"), include_str!("toy/client.py"));
+    let server = include_str!("crash_window/server.py");
+    let client = include_str!("toy/client.py");
     for (name, text) in [
         ("store.toml", file.as_str()),
         ("server.py", server),
@@ -162,7 +163,8 @@ fn crash_points_find_a_window_that_random_kills_miss() {
         return;
     };
     let run = |toy: &TempDir, name: &str, seed: u64, faults: [&str; 2]| {
-        let (name, seed) = (format!("{name}-{seed}"), format!("--seed={seed}"));
+        let name = format!("{name}-{seed}");
+        let seed = format!("--seed={seed}");
         // With this much company, a search may reach few of its points.
         let allowed = "--allow-untested=crash-points,power-failure";
         Run::of_toy(toy, &name, &[&seed, "--time-limit=30s", allowed, faults[0], faults[1]])
@@ -187,7 +189,9 @@ fn crash_points_find_a_window_that_random_kills_miss() {
             aimed.extend(side_by_side(few, |seed| run(&broken, "again", seed, AIMED)));
         }
     }
-    let (aimed, random, starved) = (found(&aimed), found(&random), starved.len());
+    let aimed = found(&aimed);
+    let random = found(&random);
+    let starved = starved.len();
     println!("found by crash points in {aimed} of 10 seeds ({starved} starved at first), by random kills in {random}");
     assert!(
         aimed >= 9 && random <= 2,

@@ -49,7 +49,8 @@ impl Toy {
         let mut command = Command::new(program());
         let command = command.args(arguments.split_whitespace()).arg("--json");
         let output = command.current_dir(self.dir.path()).output().expect("the binary runs");
-        let (out, err) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
+        let out = &output.stdout;
+        let err = String::from_utf8_lossy(&output.stderr);
         let report = Report::from_json(&String::from_utf8_lossy(out)).unwrap_or_else(|error| panic!("{error}: {err}"));
         assert_eq!(output.status.code(), Some(code), "{:#?}\n{err}", report.properties);
         report

@@ -121,7 +121,8 @@ impl Program {
 
     /// Sets a trap, sends a command, and waits until the trap holds an operation.
     fn trap(&self, (moment, glob, nth): (&str, &str, u32), command: &str) -> (Trap, PathBuf) {
-        let (moment, glob) = (moment.to_owned(), glob.to_owned());
+        let moment = moment.to_owned();
+        let glob = glob.to_owned();
         let trap = Trap::new(1, Matcher::Nth { moment, glob, nth });
         self.control().set_traps(std::slice::from_ref(&trap)).expect("written");
         let result = self.send(command);

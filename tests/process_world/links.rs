@@ -182,7 +182,8 @@ fn a_bridge_and_a_ring_hold_bytes_between_nodes_that_are_not_neighbours() {
     let five = [1, 2, 3, 4, 5].map(NodeId);
     let bridge = pairs(&Fault::Bridge { select: select(N2) }, &[N2], &five[..3]);
     for cut in [bridge, pairs(&Fault::Ring { select: Select::All }, &five, &five)] {
-        let (net, cut) = (Net::new(Some(N1)), Vec::from_iter(cut));
+        let net = Net::new(Some(N1));
+        let cut = Vec::from_iter(cut);
         let [(mut to_n2, mut n2), (mut to_n3, n3)] = [N2, N3].map(|node| net.pair(node));
         net.links.cut(&cut);
         say(&mut to_n2, "near");
@@ -418,7 +419,8 @@ fn a_slow_link_loses_nothing() {
 fn no_byte_is_ever_missing_from_a_stream() {
     let net = Net::new(Some(N1));
     let listener = net.listen(N2);
-    let (connections, length) = (20, 8 << 20);
+    let connections = 20;
+    let length = 8 << 20;
 
     let reader = thread::spawn(move || {
         (0..connections)
@@ -470,7 +472,8 @@ fn says_a_pattern(mut stream: TcpStream, length: usize) {
 
 fn listens_to_a_pattern(mut stream: TcpStream) -> usize {
     stream.set_read_timeout(Some(BOUND)).expect("a timeout");
-    let (mut buffer, mut heard) = (vec![0; 1 << 16], 0);
+    let mut buffer = vec![0; 1 << 16];
+    let mut heard = 0;
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => return heard,

@@ -142,8 +142,10 @@ impl<G: Registers> ContentionGenerator<G> {
     fn draw_sequence(&mut self, rng: &mut ChaCha8Rng) -> (u64, &'static [Action]) {
         use Action::{Read, Update, Write};
         self.sequences += 1;
-        let (index, contended) = (u64::from(self.lane.index), self.keys.div_ceil(5));
-        let (any, hot) = (rng.random_range(0..self.keys), rng.random_range(0..contended));
+        let index = u64::from(self.lane.index);
+        let contended = self.keys.div_ceil(5);
+        let any = rng.random_range(0..self.keys);
+        let hot = rng.random_range(0..contended);
         let own = index
             .checked_rem(self.keys - contended)
             .map_or(hot, |own| contended + own);
@@ -235,7 +237,8 @@ impl<G: Registers> Generator for ContentionGenerator<G> {
             Completion::Ok(_) => {}
             Completion::Fail(cause) | Completion::Info(cause) => match cause.code {
                 CauseCode::Timeout | CauseCode::Unknown => {
-                    (self.has_timed_out, self.careful_writes) = (true, CAREFUL_WRITES);
+                    self.has_timed_out = true;
+                    self.careful_writes = CAREFUL_WRITES;
                     self.pending.clear();
                 }
                 CauseCode::Conflict => {}

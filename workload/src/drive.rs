@@ -73,7 +73,8 @@ pub async fn work_with_pauses<E: Env, C: Client, R: Recorder>(
             b: 0,
         })
     };
-    let (mut asks, mut pace) = (stream(Purpose::Workload), stream(Purpose::Pace));
+    let mut asks = stream(Purpose::Workload);
+    let mut pace = stream(Purpose::Pace);
     let gap_mean = worker.settings.gap_mean;
     let mut gap = move || {
         // The inverse of the exponential distribution function; 1 - u is never 0.
@@ -187,7 +188,8 @@ pub async fn liveness<E: Env, C: Client, R: Recorder>(
     let key = &keys[worker.lane.index as usize % keys.len()];
     let mut session = Session::new(worker, bound);
     let began = session.now();
-    let (mut write_after, mut read_after) = (None, None);
+    let mut write_after = None;
+    let mut read_after = None;
     // A retry is never skipped: skipped operations count as successful.
     let mut is_again = false;
     while write_after.is_none() || read_after.is_none() {

@@ -117,7 +117,8 @@ impl Kubernetes {
 impl Generator for Kubernetes {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let key = key_name(rng.random_range(0..self.keys.get()));
-        let (what, listens) = (rng.random_range(0..100), rng.random_range(WATCH_DURATION_MS));
+        let what = rng.random_range(0..100);
+        let listens = rng.random_range(WATCH_DURATION_MS);
         let Some(revision) = self.revision else {
             return op(String::new(), list());
         };

@@ -111,7 +111,8 @@ impl Leases {
 impl Generator for Leases {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         // Always drawn, so that no response of a member shifts later random numbers.
-        let (renewals, looks_back) = (rng.random_range(RENEWALS_MAX / 4..=RENEWALS_MAX), rng.random_bool(0.05));
+        let renewals = rng.random_range(RENEWALS_MAX / 4..=RENEWALS_MAX);
+        let looks_back = rng.random_bool(0.05);
         if let Some(op) = self.revoking.pop_front() {
             return op;
         }
@@ -294,9 +295,11 @@ mod tests {
             a: 0,
             b: 0,
         };
-        let (mut rng, mut leases) = (seeded(1, 0, stream), 0);
+        let mut rng = seeded(1, 0, stream);
+        let mut leases = 0;
         let mut last: BTreeMap<i64, usize> = BTreeMap::new();
-        let (mut counts, mut longest) = (BTreeMap::new(), 0);
+        let mut counts = BTreeMap::new();
+        let mut longest = 0;
         for index in 0..2_000 {
             let op = generator.next(&mut rng);
             *counts.entry(op.function).or_insert(0) += 1;

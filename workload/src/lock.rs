@@ -114,11 +114,14 @@ impl Locks {
 impl Generator for Locks {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         // Always drawn, so that no response of a member shifts later random numbers.
-        let (number, compares) = (rng.random_range(0..self.locks), rng.random_bool(0.7));
-        let (is_slow, delay) = (rng.random_bool(SLOW_HOLDER_SHARE), rng.random_range(0..DELAY_MAX));
+        let number = rng.random_range(0..self.locks);
+        let compares = rng.random_bool(0.7);
+        let is_slow = rng.random_bool(SLOW_HOLDER_SHARE);
+        let delay = rng.random_range(0..DELAY_MAX);
         match self.step.clone() {
             Step::Grant => {
-                (self.number, self.compares) = (number, compares);
+                self.number = number;
+                self.compares = compares;
                 self.delay = if is_slow { delay } else { 0 };
                 grant()
             }
@@ -277,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_holder_builds_on_what_it_saw_under_the_lock() {
-        let (mut generator, mut rng) = (Locks::new(ClientIndex { index: 0, count: 4 }), rng());
+        let mut generator = Locks::new(ClientIndex { index: 0, count: 4 });
+        let mut rng = rng();
         let mut functions = Vec::new();
         let mut changes = [0, 0];
         for _ in 0..2_000 {
@@ -304,7 +308,8 @@ mod tests {
 
     #[test]
     fn after_a_failure_the_lock_is_given_back() {
-        let (mut generator, mut rng) = (Locks::new(ClientIndex { index: 0, count: 1 }), rng());
+        let mut generator = Locks::new(ClientIndex { index: 0, count: 1 });
+        let mut rng = rng();
         for _ in 0..2 {
             let op = generator.next(&mut rng);
             let completion = answer(&op);

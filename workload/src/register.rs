@@ -573,7 +573,8 @@ mod tests {
         let mut register = register(RegisterSettings::default());
         let rng = &mut rng(3);
         let mut store: BTreeMap<String, Value> = BTreeMap::new();
-        let (mut swaps, mut swapped) = (0, 0);
+        let mut swaps = 0;
+        let mut swapped = 0;
         for _ in 0..2_000 {
             let op = register.next(rng);
             let held = store.get(&op.key).cloned().unwrap_or_default();

@@ -12,7 +12,8 @@ pub(crate) fn success<'a>(op: &Op, response: &'a Response) -> Result<&'a Body, B
     let (Response::Message(body), Call::Message(request)) = (response, &op.call) else {
         return Err(BadReply::wrong_kind());
     };
-    let (request, kind) = (request.kind().unwrap_or_default(), body.kind().unwrap_or_default());
+    let request = request.kind().unwrap_or_default();
+    let kind = body.kind().unwrap_or_default();
     match kind.strip_suffix("_ok") == Some(request) {
         true => Ok(body),
         false => Err(BadReply(format!(

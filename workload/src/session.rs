@@ -220,7 +220,8 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             };
         }
         let until = self.now().saturating_add(within);
-        let (mut call, mut access) = (op.call.clone(), op.access);
+        let mut call = op.call.clone();
+        let mut access = op.access;
         let mut responses: Vec<Response> = Vec::new();
         loop {
             let left = until.saturating_sub(self.now());
@@ -248,7 +249,8 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             self.processes += 1;
             self.retired = false;
         }
-        let (within, began) = (self.worker.settings.operation_timeout, self.now());
+        let within = self.worker.settings.operation_timeout;
+        let began = self.now();
         self.worker
             .recorder
             .invoked(self.worker.process, self.worker.client.node(), op.function, &op.input);

@@ -168,15 +168,19 @@ fn leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
             seconds(first.time_ns)
         ));
     }
-    let (mut text, mut leader, mut has_moved) = (String::new(), *first, false);
+    let mut text = String::new();
+    let mut leader = *first;
+    let mut has_moved = false;
     for next in later {
-        let (time, is_move) = (seconds(next.time_ns), next.node != leader.node);
+        let time = seconds(next.time_ns);
+        let is_move = next.node != leader.node;
         text += &match (is_move, has_moved) {
             (true, true) => format!(", then to {} at {time}", name(next)),
             (true, false) => format!(". Leadership moved from {} to {} at {time}", name(leader), name(next)),
             (false, _) => format!(". {} was reelected in term {} at {time}", next.node, next.term),
         };
-        (leader, has_moved) = (*next, is_move);
+        leader = *next;
+        has_moved = is_move;
     }
     Some(format!("{}.", text.trim_start_matches(". ")))
 }

@@ -62,7 +62,8 @@ fn explain_duplicate(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyP
     let Some(Passage::Out(Some(value))) = Erased::passage(&observer.op, observer.ret.as_ref()) else {
         return None;
     };
-    let (mut ins, mut outs) = (0, 0);
+    let mut ins = 0;
+    let mut outs = 0;
     for entry in &case.partition.entries {
         match Erased::passage(&entry.op, entry.ret.as_ref()) {
             Some(Passage::In(other)) if other == value => ins += 1,

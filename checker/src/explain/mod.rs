@@ -269,7 +269,8 @@ fn possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> Option<St
             let waits = (0..others.len())
                 .filter(is_left)
                 .any(|other| others[other].precedes(others[at]));
-            let (mut after, done) = (state.clone(), done | 1 << at);
+            let mut after = state.clone();
+            let done = done | 1 << at;
             if !waits && others[at].step(&mut after) && known.insert((after.fingerprint(), done)) {
                 open.push((after, done));
             }

@@ -56,7 +56,8 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             fate,
         } => {
             let gap = gap(&case.operations[*newer], &case.operations[*observer]);
-            let (shown, did) = (describe_evidence(case, *newer, new), describe(case, *observer));
+            let shown = describe_evidence(case, *newer, new);
+            let did = describe(case, *observer);
             let lineage = made_from(branch, new);
             match fate {
                 NewerValueFate::Lost => {
@@ -104,7 +105,8 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             token,
             is_lost,
         } => {
-            let (early, late) = (&case.operations[*shown_by], &case.operations[*observer]);
+            let early = &case.operations[*shown_by];
+            let late = &case.operations[*observer];
             let how = match class_of(case, *shown_by) {
                 Some(Class::Grow(_)) => "appended",
                 Some(Class::Write(_)) => "written",
@@ -134,7 +136,8 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             {
                 Some(Blocked { operation, why }) => {
                     let operation = &case.operations[ids[*operation]];
-                    let (label, when) = (case.reader.label(operation), seconds(operation.invoked_ns));
+                    let label = case.reader.label(operation);
+                    let when = seconds(operation.invoked_ns);
                     format!(
                         "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
                         client(operation)
@@ -151,7 +154,8 @@ fn had_failed(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
     let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
-    let (label, client) = (case.reader.label(operation), client(operation));
+    let label = case.reader.label(operation);
+    let client = client(operation);
     format!(
         "{label} by {client} had definitely failed{}",
         cause.chain(at).format("")
@@ -161,7 +165,8 @@ fn had_failed(case: &ErasedCase<'_>, id: usize) -> String {
 /// Says that no client had written a value, which the operation `later` may have written afterwards.
 fn never_written(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
-        let (who, when) = (client(later), seconds(later.invoked_ns));
+        let who = client(later);
+        let when = seconds(later.invoked_ns);
         return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
     match lookalike(case, value) {
@@ -189,7 +194,8 @@ fn lacks(case: &ErasedCase<'_>, missing: &Missing) -> String {
     else {
         return format!("{begin}, and acknowledged elements were missing.");
     };
-    let (who, when) = (client(recorded(*added)), acknowledged(*added));
+    let who = client(recorded(*added));
+    let when = acknowledged(*added);
     let what = match (missing.is_lost, count) {
         (false, _) => "This is a stale read",
         (true, 1) => "This is a lost write",
@@ -213,7 +219,8 @@ fn listed(case: &ErasedCase<'_>) -> String {
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded(entry);
         let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), seconds);
-        let (label, begin) = (case.reader.label(operation), seconds(operation.invoked_ns));
+        let label = case.reader.label(operation);
+        let begin = seconds(operation.invoked_ns);
         format!("{label} by {} ({begin} to {end})", client(operation))
     });
     listed.join(", ") + &if_any(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
@@ -222,7 +229,8 @@ fn listed(case: &ErasedCase<'_>) -> String {
 /// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
 fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String {
     let operation = &case.operations[id];
-    let (who, key) = (client(operation), case.key());
+    let who = client(operation);
+    let key = case.key();
     let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
     match class_of(case, id) {
         Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
@@ -283,7 +291,9 @@ fn made_from(branch: &[Value], new: &Value) -> String {
 /// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
 fn describe(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
-    let (who, when, key) = (client(operation), seconds(operation.invoked_ns), case.key());
+    let who = client(operation);
+    let when = seconds(operation.invoked_ns);
+    let key = case.key();
     let is_open = operation.ending == Ending::Info;
     match case
         .reader

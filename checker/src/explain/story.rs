@@ -174,7 +174,8 @@ fn phantom_value(
         return None;
     }
     let later = makers.find(|other| other.id != entry.id).map(|other| other.id);
-    let (observer, observed) = (entry.id, observed.clone());
+    let observer = entry.id;
+    let observed = observed.clone();
     let failed = case.failure(entry, |one| makes(one, &value)).map(|one| one.id);
     if failed.is_none() {
         // It was to set the value, and answered that it was already there.
@@ -302,7 +303,8 @@ fn crossed_value_runs(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<An
             let apart = !run.iter().any(|value| other.contains(value));
             apart && zone.early.precedes(its.late) && its.early.precedes(zone.late)
         })?;
-        let (one, other) = (crossing(run, zone), crossing(its_run, its_zone));
+        let one = crossing(run, zone);
+        let other = crossing(its_run, its_zone);
         // The value whose last evidence began later comes second.
         let late = |crossing: &ContradictingValue| case.operations[crossing.late].invoked;
         Some(if late(&one) < late(&other) {

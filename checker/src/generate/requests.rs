@@ -114,7 +114,8 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
     };
     let mut events: Vec<Event> = Vec::new();
     let mut open: Vec<Option<PendingRequest>> = vec![None; shape.clients];
-    let (mut begun, mut is_planted) = (0, false);
+    let mut begun = 0;
+    let mut is_planted = false;
     while begun < shape.requests || open.iter().any(Option::is_some) {
         let seq = Seq(events.len() as u64);
         let time_ns = seq.0 * 1_000_000;
@@ -129,7 +130,8 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
             of_node.for_each(|open| open.is_lost = true);
         }
         if !is_planted && begun > shape.requests / 3 {
-            (is_planted, world.wrong) = (shape.wrong.is_some(), shape.wrong);
+            is_planted = shape.wrong.is_some();
+            world.wrong = shape.wrong;
         }
         let client = world.draw.below(shape.clients as u64) as usize;
         match open[client].take() {
@@ -360,7 +362,8 @@ impl SimulatedStore {
             });
             Value::List(parts.collect())
         };
-        let (then, otherwise) = (branch(), branch());
+        let then = branch();
+        let otherwise = branch();
         map(vec![
             ("if", Value::List(conditions)),
             ("then", then),

@@ -93,7 +93,8 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantRe
                 NodeId::UNKNOWN => "",
                 _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
-            let (who, when) = (capital(&client(read)), seconds(read.invoked_ns));
+            let who = capital(&client(read));
+            let when = seconds(read.invoked_ns);
             let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
             found.violated(AnomalyClass::WrongAnswer, &[read], sentence);
         }
@@ -108,7 +109,8 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantRe
         }
         let near = usual.partition_point(|(other, _)| other.invoked < read.invoked);
         let (other, others) = usual[near.min(usual.len() - 1)];
-        let (when, other_when) = (seconds(read.invoked_ns), seconds(other.invoked_ns));
+        let when = seconds(read.invoked_ns);
+        let other_when = seconds(other.invoked_ns);
         let sentence = match accounts.count {
             0 => format!(
                 "{} read no accounts at {when}, but {} read {} at {other_when}.",

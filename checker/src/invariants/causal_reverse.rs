@@ -72,7 +72,8 @@ fn look<'a>(
 ) {
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {
-        let (who, when) = (capital(&client(read)), seconds(read.invoked_ns));
+        let who = capital(&client(read));
+        let when = seconds(read.invoked_ns);
         match writes.get(value) {
             Some(write) if write.ending == Ending::Fail => found.violated(
                 AnomalyClass::FailedTookEffect,

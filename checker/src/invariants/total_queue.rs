@@ -86,7 +86,8 @@ impl Invariant for TotalQueue {
         found.reads += values.values().map(|known| known.outs.len()).sum::<usize>() + usize::from(!drains.is_empty());
         // Each value that did not come out, with the drain that should have returned it.
         let mut lost: Vec<(&Value, &'a Operation, &'a Operation)> = Vec::new();
-        let (mut again, mut unchecked) = (0, 0);
+        let mut again = 0;
+        let mut unchecked = 0;
         let is_acknowledged = |one: &&&Operation| one.function == "enqueue" && one.ending == Ending::Ok;
         let first = operations.iter().find(is_acknowledged);
         let is_drained = first.is_some_and(|first| drains.iter().any(|drain| ended(drain) > first.invoked));
@@ -130,7 +131,8 @@ impl Invariant for TotalQueue {
         lost.sort_by_key(|(.., drain)| ended(drain));
         // An operation that may have removed a missing value must have begun before the drain ended that missed it.
         let mut takers = dequeues.iter().peekable();
-        let (mut taken, mut free) = (0, 0);
+        let mut taken = 0;
+        let mut free = 0;
         for (value, enqueue, drain) in lost {
             while takers.next_if(|began| **began < ended(drain)).is_some() {
                 free += 1;

@@ -20,7 +20,8 @@ use crate::spec::{Class, Spec};
 pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearization, Vec<Entry<S>>>> {
     let parts = |index: usize| S::parts(&entries[index].op, entries[index].ret.as_ref());
     let mut elements: QuickMap<Value, Element> = QuickMap::default();
-    let (mut additions, mut reads) = (Vec::new(), Vec::new());
+    let mut additions = Vec::new();
+    let mut reads = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         if S::is_read(&entry.op, entry.ret.as_ref()) {
             reads.extend(entry.ret.as_ref().and(entry.end).map(|_| index));

@@ -164,14 +164,16 @@ struct TriedAlternatives {
 
 impl<S: Spec> GreedySearch<'_, S> {
     fn run(&mut self) -> bool {
-        let (mut furthest, mut steps_there) = (0, 0);
+        let mut furthest = 0;
+        let mut steps_there = 0;
         let mut tried = TriedAlternatives::default();
         while !self.open.is_empty() {
             let is_alone = self.open.len() == 1 && tried == TriedAlternatives::default();
             if is_alone && self.advance_alone() || self.advance(tried) {
                 tried = TriedAlternatives::default();
                 if self.order.len() > furthest {
-                    (furthest, steps_there) = (self.order.len(), self.steps);
+                    furthest = self.order.len();
+                    steps_there = self.steps;
                     self.stuck_at.clear();
                     self.is_guided = true;
                 }

@@ -101,7 +101,8 @@ impl PackedKey {
     /// Returns `None` for a key of more than sixteen bytes.
     #[inline]
     fn of(key: &str) -> Option<Self> {
-        let (bytes, length) = (key.as_bytes(), key.len());
+        let bytes = key.as_bytes();
+        let length = key.len();
         let (first, last) = if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
             (u64::from_le_bytes(*first), u64::from_le_bytes(*last))
         } else if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {

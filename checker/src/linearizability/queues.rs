@@ -208,8 +208,10 @@ fn merged<S: Spec>(entries: &[&Entry<S>], passed: &[EnqueueDequeuePair]) -> Opti
         }
         ends
     };
-    let (in_ends, out_ends) = (first_ends(&ins), first_ends(&outs));
-    let (mut entered, mut left) = (0, 0);
+    let in_ends = first_ends(&ins);
+    let out_ends = first_ends(&outs);
+    let mut entered = 0;
+    let mut left = 0;
     let mut order = Vec::with_capacity(ins.len() + outs.len());
     while entered < ins.len() || left < outs.len() {
         let index = if entered < ins.len() && entries[ins[entered]].call < out_ends[left] {

@@ -50,7 +50,8 @@ pub fn refutes<S: Spec>(
 /// Returns the part that begins with `write` and goes on after the end of `blocked` for as long as it took to get
 /// there; `None` if the effect of an operation that was open at either end is not known.
 fn since<S: Spec>(entries: &[&Entry<S>], write: &Entry<S>, blocked: &Entry<S>) -> Option<Vec<Entry<S>>> {
-    let (begin, end) = (write.end?, blocked.end?);
+    let begin = write.end?;
+    let end = blocked.end?;
     let until = end.saturating_add(end.saturating_sub(begin));
     let mut part = vec![write.clone()];
     let others = entries.iter().filter(|entry| !std::ptr::eq(**entry, write));

@@ -148,7 +148,8 @@ impl<'a, S: Spec> Clusters<'a, S> {
             if to == INITIAL || cluster.maker != NONE {
                 return None;
             }
-            (cluster.maker, cluster.from) = (index as u32, from);
+            cluster.maker = index as u32;
+            cluster.from = from;
         }
         let mut all = Self {
             entries,
@@ -210,7 +211,8 @@ impl<'a, S: Spec> Clusters<'a, S> {
             blocks: Vec::new(),
             order: Vec::with_capacity(self.entries.len()),
         };
-        let (mut made, mut in_blocks) = (0, 0);
+        let mut made = 0;
+        let mut in_blocks = 0;
         for (value, cluster) in (0u32..).zip(&self.clusters).filter(|(_, cluster)| cluster.is_made) {
             made += 1;
             // The value was observed and never made, or two were made from it although it was there once.

@@ -54,7 +54,8 @@ impl<'a> Holders<'a> {
         let mut pending: BTreeMap<&str, usize> = BTreeMap::new();
         for (index, operation) in operations.iter().enumerate() {
             let number = |value: &Value, name| value.get(name).and_then(Value::as_int);
-            let (input, output) = (&operation.input, &operation.output);
+            let input = &operation.input;
+            let output = &operation.output;
             match operation.function.as_str() {
                 "grant" => {
                     let ttl = number(output, "ttl")
@@ -109,7 +110,8 @@ impl<'a> Holders<'a> {
     }
 
     fn add_change(&mut self, holder: usize, index: usize, change: &Change<'_>) {
-        let (operation, held) = (&self.operations[index], &self.all[holder]);
+        let operation = &self.operations[index];
+        let held = &self.all[holder];
         if change.took_effect {
             let is_before = |unlock: &usize| {
                 let unlock = &self.operations[*unlock];

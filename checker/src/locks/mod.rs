@@ -122,7 +122,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Invariant, &operations);
     let mut verdict = counted.found("order of changes", made + handed_over, findings, passed);
     if let Some(open) = by_values.filter(|verdict| [Outcome::Unknown, Outcome::Error].contains(&verdict.outcome)) {
-        (verdict.outcome, verdict.detail) = (open.outcome, open.detail);
+        verdict.outcome = open.outcome;
+        verdict.detail = open.detail;
     }
     verdict.findings.truncate(options.findings_max);
     Ok(verdict)
@@ -231,7 +232,8 @@ fn changes(operations: &[Operation]) -> Result<BTreeMap<usize, Change<'_>>, Pars
     let read: BTreeSet<(&str, &Value)> = looks.map(|look| (text(&look.input, "key"), &look.output)).collect();
     let mut changes = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
-        let (fields, input) = (Fields::named(SPECIFICATION, operation), &operation.input);
+        let fields = Fields::named(SPECIFICATION, operation);
+        let input = &operation.input;
         match operation.function.as_str() {
             "change" => {}
             "grant" | "lock" | "look" | "unlock" | "read" | "write" => continue,
@@ -300,7 +302,8 @@ fn is_rejected(change: &Operation) -> bool {
 
 /// Describes an operation with its response in one line.
 fn describe(operation: &Operation) -> String {
-    let (input, output) = (&operation.input, &operation.output);
+    let input = &operation.input;
+    let output = &operation.output;
     let key = text(input, "key");
     let (request, response) = match operation.function.as_str() {
         "change" => {
@@ -359,7 +362,8 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
 fn hide_change(window: &mut [Operation], reads: usize) -> Option<()> {
     let is_guarded = |one: &Operation| one.input.get("lock").is_some() && !is_rejected(one);
     let change = &window[windows::find(window, is_guarded)?].input;
-    let (old, new) = (change.get("expect")?.clone(), change.get("value")?.clone());
+    let old = change.get("expect")?.clone();
+    let new = change.get("value")?.clone();
     let looks = window
         .iter_mut()
         .filter(|one| one.function == "look" && one.output == new);
@@ -383,7 +387,8 @@ mod tests {
         let mut events: Vec<Event> = Vec::new();
         for (index, (key, expect, compares, changed)) in changes.iter().enumerate() {
             let lock = if *compares { r#","lock":"lock-0/5""# } else { "" };
-            let (seq, value) = (index * 2, 100 + index);
+            let seq = index * 2;
+            let value = 100 + index;
             let invoked = format!(
                 r#"{{"type":"invoke","seq":{seq},"time_ns":{seq},"process":0,"node":"n1","function":"change","input":{{"key":"{key}","expect":{expect},"value":{value}{lock}}}}}"#
             );

@@ -60,7 +60,8 @@ impl Guarantee for Listing {
             _ if count("add") == 0 => (Outcome::Vacuous, NO_WRITES.to_owned()),
             Some(reason) => (Outcome::Vacuous, reason),
             None => {
-                let (adds, removes) = (plural(count("add"), "write"), plural(count("remove"), "delete"));
+                let adds = plural(count("add"), "write");
+                let removes = plural(count("remove"), "delete");
                 let reads = plural(reads.len(), "listing");
                 (Outcome::Pass, format!("{reads} agree with {adds} and {removes}"))
             }

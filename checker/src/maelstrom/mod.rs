@@ -383,7 +383,8 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
     let (mut outcome, mut detail) = check_objects::<G>(&objects, &mut found)?;
     if !found.counts.is_empty() {
         let mut counts = found.counts.iter().map(|(class, count)| format!("{count} × {class}"));
-        (outcome, detail) = (Outcome::Fail, counts.join(", "));
+        outcome = Outcome::Fail;
+        detail = counts.join(", ");
     }
     found.shown.sort_by_key(|(class, ..)| *class != AnomalyClass::LostWrite);
     let shown = found.shown.into_iter().take(options.findings_max);

@@ -21,7 +21,9 @@ const PASS: (Outcome, Vec<AnomalyClass>) = (Outcome::Pass, Vec::new());
 fn events(rows: &[Row<'_>]) -> Vec<Event> {
     let mut events = Vec::new();
     for (index, &(node, function, input, ending, output)) in (1..).zip(rows) {
-        let (seq, time_ns, process) = (Seq(2 * index), 2_000_000 * index, ProcessId(node.into()));
+        let seq = Seq(2 * index);
+        let time_ns = 2_000_000 * index;
+        let process = ProcessId(node.into());
         if function.is_empty() {
             let phase = Phase::FinalReads;
             events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
@@ -67,7 +69,8 @@ fn read(node: u16, result: &str) -> Row<'_> {
 #[test]
 fn only_final_reads_must_have_every_message() {
     let broadcast = checked::<Broadcast>;
-    let (has, lacks) = (read(2, "[1]"), read(2, "[]"));
+    let has = read(2, "[1]");
+    let lacks = read(2, "[]");
     assert_eq!(broadcast(&[ONE, read(2, "null"), FINAL, read(1, "[1]"), has]), PASS);
     assert_eq!(broadcast(&[ONE, FINAL, lacks, has]), PASS);
     assert_eq!(
@@ -157,10 +160,8 @@ const fn poll(result: &str) -> Row<'_> {
 #[test]
 fn each_way_to_break_a_log_has_a_class() {
     let kafka = checked::<Kafka>;
-    let (head, tail) = (
-        poll(r#"{"messages":{"k":[[0,10]]}}"#),
-        poll(r#"{"messages":{"k":[[4,11]]}}"#),
-    );
+    let head = poll(r#"{"messages":{"k":[[0,10]]}}"#);
+    let tail = poll(r#"{"messages":{"k":[[4,11]]}}"#);
     let from_one = |result| (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, result);
     assert_eq!(kafka(&[FIRST, SECOND, head, BOTH]), PASS);
     assert_eq!(kafka(&[FIRST, SECOND, head, FINAL]).0, Outcome::Vacuous);
@@ -306,7 +307,8 @@ fn each_element_of_a_listing_appears_and_disappears_once() {
     let add = |ending| (1, "add", r#"{"value":1}"#, ending, "null");
     let remove = |ending| (1, "remove", r#"{"value":1}"#, ending, "null");
     let list = |result| (2, "list", "null", Ok, result);
-    let (with, without) = (list("[1]"), list("[]"));
+    let with = list("[1]");
+    let without = list("[]");
     assert_eq!(listing(&[without, add(Ok), with, remove(Ok), FINAL, without]), PASS);
     assert_eq!(listing(&[add(Ok), remove(Info), with, FINAL, without]), PASS);
     assert_eq!(listing(&[add(Info), without, FINAL, with]).0, Outcome::Vacuous);

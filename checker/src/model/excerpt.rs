@@ -54,7 +54,8 @@ pub(super) fn excerpt(
         entry.step(&mut start);
     }
     let ids = |entries: &[&Entry]| entries.iter().map(|entry| entry.id).collect::<BTreeSet<_>>();
-    let (replaced, ordered) = (ids(&order[..first]), ids(&order[first..]));
+    let replaced = ids(&order[..first]);
+    let ordered = ids(&order[first..]);
     let mut unordered = 0;
     let is_shown = |entry: &&Entry| {
         let is_unordered = !entry.is_required() && !ordered.contains(&entry.id);

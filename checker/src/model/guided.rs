@@ -34,7 +34,8 @@ pub(super) fn search<M: Model>(entries: &[Entry<States<M>>], budget: &mut Budget
     let mut path = vec![Frame { position, candidates }];
     let mut order: Vec<u32> = Vec::new();
     let mut visited = foldhash::HashSet::default();
-    let (mut furthest, mut steps_there) = (0, 0);
+    let mut furthest = 0;
+    let mut steps_there = 0;
     while let Some(frame) = path.last_mut() {
         if frame.position.open.is_empty() {
             budget.spend(search.steps);
@@ -63,7 +64,8 @@ pub(super) fn search<M: Model>(entries: &[Entry<States<M>>], budget: &mut Budget
         position.open.retain(|&open| open != index);
         position.count += usize::from(is_required);
         if position.count > furthest {
-            (furthest, steps_there) = (position.count, search.steps);
+            furthest = position.count;
+            steps_there = search.steps;
         }
         search.is_done[index] = true;
         order.push(index as u32);
@@ -176,7 +178,8 @@ impl<'a, M: Model> Search<'a, M> {
         let mut candidates = Vec::new();
         for index in indexes {
             self.steps += 1;
-            let (entry, mut next) = (&self.entries[index], state.clone());
+            let entry = &self.entries[index];
+            let mut next = state.clone();
             if !entry.step(&mut next) || next == *state && !entry.is_required() {
                 continue;
             }

@@ -23,7 +23,8 @@ impl Verdict {
     /// Returns an HTML page with a timeline of each violation or, if there is none, of the first operations.
     pub fn page(&self) -> String {
         let text = |text: &str| escape(&clip(text, TEXT_CHARS_MAX));
-        let (headline, detail) = (self.headline(), text(&self.detail()));
+        let headline = self.headline();
+        let detail = text(&self.detail());
         let mut page = format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
              <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\

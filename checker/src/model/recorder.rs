@@ -156,7 +156,8 @@ impl<Op, Ret> Clone for Recorder<Op, Ret> {
 impl<Op, Ret> Call<Op, Ret> {
     /// Records that the operation took effect and returned `ret`.
     pub fn ok(mut self, ret: Ret) {
-        (self.ending, self.ret) = (Ending::Ok, Some(ret));
+        self.ending = Ending::Ok;
+        self.ret = Some(ret);
     }
 
     /// Records that the operation had no effect and never will. If you are not sure, drop the call instead.

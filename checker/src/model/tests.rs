@@ -92,7 +92,9 @@ fn verdicts_agree_with_trying_every_order_and_with_stateright() {
             is_lossy: seed % 2 == 0,
         };
         let mut tester = LinearizabilityTester::new(Sequential::new(model.clone()));
-        let (recorder, mut open, mut count) = (Recorder::new(), Vec::new(), 0);
+        let recorder = Recorder::new();
+        let mut open = Vec::new();
+        let mut count = 0;
         while count < 2 + seed % 6 || !open.is_empty() {
             if count < 2 + seed % 6 && (open.is_empty() || below(2) == 0) {
                 let op = [Op::Push(0), Op::Push(1), Op::Pop, Op::Peek][below(4) as usize];

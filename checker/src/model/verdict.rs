@@ -52,7 +52,8 @@ pub fn check_with<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options
 fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: &Budget) -> Verdict {
     let History { events, operations, .. } = reader.history;
     let entries = read(reader, operations).expect("the operations of a history are already parsed");
-    let (mut samples, mut hint) = (Vec::new(), None);
+    let mut samples = Vec::new();
+    let mut hint = None;
     let decide_and_sample = |partitions: &[Partition<'_>], budget: &mut Budget| {
         let decided = decide::<M>(partitions, budget);
         let orders = partitions.iter().zip(&decided.decisions);
@@ -121,7 +122,8 @@ fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>
         let operation = &reader.history.operations[first.id];
         let recorded = reader.history.call(operation).1.as_ref()?;
         let refusal = reader.refusal(&start, &first.op, first.ret.as_ref()?)?;
-        let (function, recorded) = (&operation.function, shortened(format!("{recorded:?}")));
+        let function = &operation.function;
+        let recorded = shortened(format!("{recorded:?}"));
         Some(format!(
             "the recorded output of {function} is {recorded}, but {refusal}"
         ))
@@ -137,7 +139,8 @@ fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>
 
 /// Returns the first operations of a linearization, with the state after each.
 fn sample<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, order: &[u32]) -> Finding {
-    let (all, shown) = (order.len(), order.len().min(SAMPLE_OPERATIONS_MAX));
+    let all = order.len();
+    let shown = order.len().min(SAMPLE_OPERATIONS_MAX);
     let on = partition.key.as_ref().map(|key| format!(" on key {key}"));
     let which = match shown < all {
         true => format!("The first {shown} of {all}"),
@@ -146,7 +149,8 @@ fn sample<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, orde
     let sentence = format!("{which} operations{}, in a legal order.", on.unwrap_or_default());
     let mut finding = Finding::new(reader.name(), AnomalyClass::NotLinearizable, sentence);
     let mut state: Erased = initial(&partition.entries);
-    (finding.key, finding.state_before) = (partition.key.clone(), state.value());
+    finding.key = partition.key.clone();
+    finding.state_before = state.value();
     for (operation, &index) in order[..shown].iter().enumerate() {
         let entry = partition.entries[index as usize];
         entry.step(&mut state);

@@ -164,7 +164,8 @@ impl Configurations {
             bit,
             ..Closure::default()
         };
-        let (mut done, mut work) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut work = Vec::new();
         let mut is_gap = false;
         for mut configuration in std::mem::take(&mut self.all) {
             match self.follow_revisions(&mut configuration, &mut closure) {

@@ -165,7 +165,8 @@ impl Key {
                 if made.limit < call {
                     return Err(StopReason::Violated(Reason::NotCurrent));
                 }
-                let (block, from) = (made.block, *from);
+                let block = made.block;
+                let from = *from;
                 if !std::mem::replace(&mut made.has_ended, true) {
                     self.limit(from, now);
                 }

@@ -153,7 +153,8 @@ impl<S: Words> Zones<S> {
         let (key, request) = match S::asked(invocation.function, invocation.input, ValueId::of) {
             Ok(request) => request,
             Err(wrong) => {
-                let (function, input) = (invocation.function, invocation.input.to_value());
+                let function = invocation.function;
+                let input = invocation.input.to_value();
                 return Err(mistake::<S>(wrong, &[invocation_at(seq, process, function, input)]));
             }
         };
@@ -266,7 +267,8 @@ impl<S: Words> Zones<S> {
         match by_zones {
             Err(StopReason::Violated(reason)) => {
                 self.followed.remembered -= after;
-                (object.zones, object.order) = (None, None);
+                object.zones = None;
+                object.order = None;
                 return Err(reason);
             }
             Err(StopReason::GivenUp) => self.leave_zones(open.object),

@@ -88,7 +88,8 @@ fn differs_from_disk(
     let node = scene.moment.node;
     let log = scene.witness.log(node)?;
     *checked += 1;
-    let (on_disk, vote_on_disk) = (log.end(), log.vote());
+    let on_disk = log.end();
+    let vote_on_disk = log.vote();
     if on_disk != last {
         let text = |end: Option<Position>| match end {
             Some(Position { index, term, .. }) => format!("with entry {index} of term {term}"),

@@ -50,7 +50,8 @@ impl Invariant for CommittedOnQuorum {
             return None;
         }
         let who = holders_text(own, view, holds);
-        let (node, voters) = (scene.moment.node, voters_text(view, own));
+        let node = scene.moment.node;
+        let voters = voters_text(view, own);
         let sentence = format!(
             "{node} committed entry {index} of term {term} before it was durable on a majority of {voters} ({who})"
         );

@@ -50,7 +50,8 @@ impl Invariant for ReadsConfirmed {
 
     fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         self.heard += 1;
-        let (node, incarnation) = (scene.moment.node, scene.moment.incarnation);
+        let node = scene.moment.node;
+        let incarnation = scene.moment.incarnation;
         match *scene.evidence {
             Evidence::Configured { .. } => {
                 let times = self.configured.entry(node).or_default();
@@ -125,7 +126,8 @@ impl ReadsConfirmed {
         index: LogIndex,
         (begun_ns, begun): (u64, u64),
     ) -> Option<Broken> {
-        let (node, incarnation) = (scene.moment.node, scene.moment.incarnation);
+        let node = scene.moment.node;
+        let incarnation = scene.moment.incarnation;
         let member = scene.view.node(node)?;
         let broken = |why: String| {
             let sentence = format!("{node} approved a linearizable read as the leader of term {term} {why}");

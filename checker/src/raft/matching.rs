@@ -55,7 +55,8 @@ impl Invariant for LogsMatch {
         };
         *checked += 1;
         (other != chain).then(|| {
-            let (one, two) = (cluster_state::chain_text(chain), cluster_state::chain_text(other));
+            let one = cluster_state::chain_text(chain);
+            let two = cluster_state::chain_text(other);
             let sentence = format!(
                 "{node} and {by} both have entry {index} of term {term}, but their logs differ up to that entry \
                  (hashes {one} and {two})"

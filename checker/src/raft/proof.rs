@@ -407,7 +407,8 @@ mod tests {
                 voters: vec![(1..=5).map(member).collect()],
                 learners: Vec::new(),
             };
-            let (index, term) = (LogIndex(2), Term(1));
+            let index = LogIndex(2);
+            let term = Term(1);
             incarnations.say(
                 knows,
                 1,
@@ -432,7 +433,8 @@ mod tests {
                 voters: vec![vec![member(1), member(3)]],
                 learners: Vec::new(),
             };
-            let (index, term) = (LogIndex(1), Term(0));
+            let index = LogIndex(1);
+            let term = Term(0);
             incarnations.say(
                 node,
                 0,

@@ -732,7 +732,8 @@ fn a_new_leader_names_no_index_of_an_older_term_before_its_first_commit() {
         cluster.say(2, Evidence::ReadBegun { read: 1 });
         let sent_ns = cluster.time_ns;
         for by in [1, 3] {
-            let (by, term) = (member(by), Term(2));
+            let by = member(by);
+            let term = Term(2);
             cluster.say(2, Evidence::Confirmed { by, term, sent_ns });
         }
         cluster.say(

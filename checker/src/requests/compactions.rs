@@ -39,7 +39,8 @@ pub(crate) struct Compactions {
 
 impl Compactions {
     pub fn of(history: &History<'_>) -> Self {
-        let (mut done, mut begun) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut begun = Vec::new();
         for one in &history.compactions {
             if one.refusal.is_none() {
                 begun.push((one.call, one.revision));
@@ -95,7 +96,8 @@ impl History<'_> {
     /// Returns the first response that contradicts a compaction, with an explanation.
     pub(super) fn against_compactions(&self, compactions: &Compactions) -> Option<(usize, String)> {
         let reads = self.entries.iter().filter_map(|entry| {
-            let (txn, ret) = (entry.op.txn()?, entry.response()?);
+            let txn = entry.op.txn()?;
+            let ret = entry.response()?;
             // Requests that may see an earlier state have a call of 0, so they are never wrong here.
             let compacted = compactions.done_by(entry.call);
             let revision = oldest_read(txn, ret).filter(|revision| *revision < compacted)?;
@@ -116,7 +118,8 @@ impl History<'_> {
 
     /// Explains why the response to a compaction is wrong; none if it may be right.
     fn against(&self, one: &Compaction, earlier: &[Compaction], compactions: &Compactions) -> Option<String> {
-        let (revision, end) = (one.revision, one.end?);
+        let revision = one.revision;
+        let end = one.end?;
         let newest = self.newest_by(one.call);
         match one.refusal {
             Some(Refusal::Compacted) => {

@@ -88,7 +88,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let history = History::new(events, &operations, REQUESTS)?;
 
     let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
-    let (indeterminate, failed) = (counted.indeterminate, counted.failed);
+    let indeterminate = counted.indeterminate;
+    let failed = counted.failed;
     let reads = counted.operations - indeterminate - failed;
     let passed = match reads {
         0 => "no request succeeded".to_owned(),
@@ -115,7 +116,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
                 "no write request changed the store ({writes} sent), so only an empty store was tested",
                 writes = grouped(writes)
             );
-            (result.outcome, result.detail) = (Outcome::Vacuous, why);
+            result.outcome = Outcome::Vacuous;
+            result.detail = why;
         }
         Decision::Valid(_) | Decision::Violation(_) => {}
     }
@@ -471,7 +473,9 @@ impl<'a> History<'a> {
                 .entry((writer, &kv.key))
                 .or_insert((own.unwrap_or(modified), reader));
             if first.0 != modified {
-                let (request, early, late) = (self.request(writer), first.0.min(modified), first.0.max(modified));
+                let request = self.request(writer);
+                let early = first.0.min(modified);
+                let late = first.0.max(modified);
                 let sentence = format!("The request {request} took effect twice, at revisions {early} and {late}.");
                 let anomaly = Anomaly::new(AnomalyClass::ExecutedTwice, [writer, first.1, reader], sentence);
                 return Some(anomaly.on(Some(&kv.key)));
@@ -502,12 +506,14 @@ impl<'a> History<'a> {
         match conflict {
             Conflict::SameRevision { one, other } => {
                 let by = |entry| format!("{} assigned it to {}", operation(entry).node, self.label(id(entry)));
-                let (first, second) = (by(one), by(other));
+                let first = by(one);
+                let second = by(other);
                 let sentence = format!("Revision {} was assigned twice: {first}, and {second}.", revision(one));
                 Anomaly::new(AnomalyClass::RevisionContract, [id(one), id(other)], sentence)
             }
             Conflict::Backwards { first, second } => {
-                let (answer, node) = (self.event(id(second), "responded to"), operation(first).node);
+                let answer = self.event(id(second), "responded to");
+                let node = operation(first).node;
                 let sentence = format!(
                     "{answer} with revision {}, although {node} had returned revision {} before the request was \
                      sent.",

@@ -51,7 +51,8 @@ pub(crate) fn parse(specification: &'static str, operation: &Operation) -> Resul
 impl Call {
     /// Creates a put of one key, for workloads with a format of their own.
     pub(crate) fn put(operation: &Operation, key: &str, value: String, lease: i64) -> Self {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         Self::of(
             operation,
             Request::Put { key, value, lease },
@@ -78,7 +79,8 @@ impl Call {
             count_only: true,
             ..Range::one(key)
         };
-        let (kvs, count) = (Few::default(), exists.map(u64::from));
+        let kvs = Few::default();
+        let count = exists.map(u64::from);
         Self::of(operation, Request::Range(range), Answer::Range { kvs, count })
     }
 
@@ -209,7 +211,8 @@ fn flag(input: &Value, name: &str) -> Option<bool> {
 fn txn_answer(txn: &Txn, input: &Value, output: &Value) -> Option<TxnRet> {
     let succeeded = output.get("succeeded")?.as_bool()?;
     let inputs = list(input.get(if succeeded { "then" } else { "else" })?)?;
-    let (parts, outputs) = (txn.branch(succeeded), list(output.get("answers")?)?);
+    let parts = txn.branch(succeeded);
+    let outputs = list(output.get("answers")?)?;
     let parts_of = parts.iter().zip(inputs).zip(outputs);
     let answers = parts_of.map(|((part, input), output)| answer(part, named(input)?.1, output));
     (parts.len() == outputs.len()).then_some(TxnRet {

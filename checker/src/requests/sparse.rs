@@ -80,7 +80,8 @@ impl History<'_> {
             }
         }
         let mut keys: BTreeMap<&Key, LastKnownState> = BTreeMap::new();
-        let (mut needed, mut taken) = (Vec::new(), BTreeSet::new());
+        let mut needed = Vec::new();
+        let mut taken = BTreeSet::new();
         for entry in order.iter().map(|index| entries[*index as usize]) {
             let revision = revision_of(entry).unwrap_or_default();
             if let Some((key, value, lease)) = put(entry) {
@@ -92,7 +93,8 @@ impl History<'_> {
                 continue;
             };
             let known = keys.entry(key).or_default();
-            let (first, last) = (std::mem::replace(&mut known.revision, revision) + 1, revision);
+            let first = std::mem::replace(&mut known.revision, revision) + 1;
+            let last = revision;
             if !exists && known.value.is_some() && known.lease != 0 {
                 known.value = None;
                 let op = Op::Txn(Txn::delete(key));
@@ -104,7 +106,8 @@ impl History<'_> {
                     continue;
                 };
                 (known.value, known.lease) = put(writer).map_or((None, 0), |(_, value, lease)| (Some(value), lease));
-                let (op, first) = (writer.op.clone(), first.max(self.newest_by(writer.call) + 1));
+                let op = writer.op.clone();
+                let first = first.max(self.newest_by(writer.call) + 1);
                 needed.push(UnacknowledgedChange { op, first, last });
             }
         }

@@ -9,7 +9,8 @@ use super::*;
 fn history(steps: &[(&str, &str, &str, &str)]) -> Vec<Event> {
     let mut lines = Vec::new();
     for (index, (node, function, input, end)) in steps.iter().enumerate() {
-        let (seq, time) = (index * 2, index * 2_000_000);
+        let seq = index * 2;
+        let time = index * 2_000_000;
         lines.push(format!(
             r#"{{"type":"invoke","seq":{seq},"time_ns":{time},"process":0,"node":"{node}","function":"{function}","input":{input}}}"#
         ));

@@ -54,7 +54,8 @@ impl LongHistory {
         self.open = self.events.len();
         operations.retain(|operation| !is_open(operation.completed));
         self.entries.append(&mut entries::<EtcdKv>(&operations)?.done);
-        let (all, more) = (self.counted.get_or_insert_with(|| counted(&[])), counted(&operations));
+        let all = self.counted.get_or_insert_with(|| counted(&[]));
+        let more = counted(&operations);
         all.operations += more.operations;
         all.indeterminate += more.indeterminate;
         all.failed += more.failed;

@@ -58,7 +58,8 @@ pub(crate) fn of(
         if !matches!(outcome(&operations)?, Outcome::Pass | Outcome::Vacuous) {
             return Ok(None);
         }
-        let (writers, count) = (Writers::of(kind, &operations), operations.len());
+        let writers = Writers::of(kind, &operations);
+        let count = operations.len();
         let starts: Vec<usize> = match is_whole {
             true => (0..each).map(|due| due * count / each).collect(),
             false => vec![count / 4],

@@ -139,8 +139,10 @@ fn violation(operations: &[Indexed<'_>], model: Consistency) -> Option<Anomaly> 
             latest.into_iter().find_map(|(process, later)| {
             let mut required = sessions[&process].list.iter().take_while(|(_, by)| by.id < later.id);
             let (element, earlier) = required.find(|(element, _)| !present.contains(element))?;
-            let (who, verb) = (capital(&client(earlier.op)), if lists_reads { "read" } else { "added" });
-            let (first, at) = (seconds(earlier.op.invoked_ns), seconds(read.op.invoked_ns));
+            let who = capital(&client(earlier.op));
+            let verb = if lists_reads { "read" } else { "added" };
+            let first = seconds(earlier.op.invoked_ns);
+            let at = seconds(read.op.invoked_ns);
             let sentence = match later.op.input.get("value").filter(|_| later.id != read.id) {
                 Some(next) => format!(
                     "{who} {verb} {element} at {first} and then added {next}, but the read by {} at {at} has {next} \

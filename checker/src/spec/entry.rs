@@ -26,7 +26,8 @@ pub struct Entry<S: Spec> {
 impl<S: Spec> Entry<S> {
     /// Creates an entry without an end or a result.
     pub(crate) fn indeterminate(id: usize, op: S::Op, call: u64) -> Self {
-        let (ret, end) = (None, None);
+        let ret = None;
+        let end = None;
         Self { id, op, ret, call, end }
     }
 

@@ -149,7 +149,8 @@ pub fn brief(value: &Value) -> String {
     match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
             let some = |part: &[Value]| part.iter().join(" ");
-            let (first, last) = (&list[..elements / 2], &list[list.len() - elements / 2..]);
+            let first = &list[..elements / 2];
+            let last = &list[list.len() - elements / 2..];
             format!("[{} … {}] ({} elements)", some(first), some(last), grouped(list.len()))
         }
         Value::Text(text) => match text.char_indices().nth_back(letters) {

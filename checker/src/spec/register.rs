@@ -222,7 +222,8 @@ impl Recorded for Register {
 
     fn label(operation: &Operation) -> String {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
-        let (key, value) = (key(operation), field("value"));
+        let key = key(operation);
+        let value = field("value");
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
             read @ ("read" | "get") if done => format!("{read} {key} → {}", operation.output),
@@ -242,7 +243,8 @@ impl Recorded for Register {
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
-        let (key, now) = (super::fields::key_in_sentence(&op.key), &self.0);
+        let key = super::fields::key_in_sentence(&op.key);
+        let now = &self.0;
         match (&op.action, ret) {
             (Action::Read, Ret::Value(value)) | (Action::Cas { .. }, Ret::Differs(value)) if value != now => {
                 Some(format!("the value of {key} was {now}, not {value}"))

@@ -177,7 +177,8 @@ mod tests {
         assert_eq!(size_of::<Option<Text>>(), 24);
         for begin in 0..50 {
             for added in 0..50 {
-                let (begin, added) = ("ä".repeat(begin), "xy".repeat(added));
+                let begin = "ä".repeat(begin);
+                let added = "xy".repeat(added);
                 let whole = [begin.as_str(), &added].concat();
                 let mut text = Text::from(begin.as_str());
                 let before = text.clone();

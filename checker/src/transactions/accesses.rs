@@ -33,7 +33,8 @@ impl Accesses {
 
     /// Appends a transaction, which has at most one read of each key.
     pub(super) fn push(&mut self, reads: impl Iterator<Item = (u32, u32)>, writes: impl Iterator<Item = u32>) {
-        let (first_read, first_write) = (self.reads.len(), self.writes.len());
+        let first_read = self.reads.len();
+        let first_write = self.writes.len();
         self.reads.extend(reads);
         self.reads[first_read..].sort_unstable();
         self.writes.extend(writes);

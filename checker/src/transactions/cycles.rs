@@ -260,7 +260,8 @@ impl<'a> Search<'a> {
         let mut is_first = true;
         loop {
             let (state, cost) = at;
-            let (node, flag) = (state / 2, state % 2);
+            let node = state / 2;
+            let flag = state % 2;
             if !is_first {
                 let by_time =
                     is_timed && node != start && self.times.ended[node as usize] < self.times.began[start as usize];

@@ -78,7 +78,8 @@ pub(super) struct TransactionCheck<'a, 'p> {
 impl<'a> TransactionCheck<'a, '_> {
     /// Checks a basic model.
     pub(super) fn decide(&self) -> HistoryVerdict {
-        let (model, options) = (self.model, self.options);
+        let model = self.model;
+        let options = self.options;
         let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
         let versions = LazyCell::new(|| self.versions());
         let is_clean = self.anomalies.forbidden_by(model).is_empty();
@@ -236,7 +237,8 @@ impl<'a> TransactionCheck<'a, '_> {
             .filter(|model| self.model.implies(*model));
         let has_no_anomaly = |model| self.anomalies.forbidden_by(model).is_empty() && cycles::allows(graph, model);
         let mut holds: BTreeMap<Consistency, bool> = implied.map(|model| (model, has_no_anomaly(model))).collect();
-        let (mut satisfied, mut counterexamples) = (Vec::<Consistency>::new(), Vec::new());
+        let mut satisfied = Vec::<Consistency>::new();
+        let mut counterexamples = Vec::new();
         // The strongest model comes first, since its witness serves all weaker ones.
         for model in searched_models(self.model).rev() {
             let known = refutation.take();
@@ -271,7 +273,8 @@ impl<'a> TransactionCheck<'a, '_> {
         holds: &BTreeMap<Consistency, bool>,
         counterexamples: &[Counterexample],
     ) -> HistoryVerdict {
-        let (model, options) = (self.model, self.options);
+        let model = self.model;
+        let options = self.options;
         let direct = || {
             self.anomalies
                 .found

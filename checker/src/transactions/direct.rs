@@ -111,7 +111,8 @@ impl<'p> DirectAnomalies<'p> {
 
     /// Adds a wrong read by the last of `operations`. The sentence names it and the key, and goes on with `rest`.
     pub(super) fn read(&mut self, class: AnomalyClass, key: u32, operations: &[u32], rest: impl FnOnce() -> String) {
-        let (parsed, reader) = (self.parsed, operations[operations.len() - 1]);
+        let parsed = self.parsed;
+        let reader = operations[operations.len() - 1];
         self.add(class, key, operations, || describe_read(parsed, reader, key, &rest()));
     }
 
@@ -122,7 +123,8 @@ impl<'p> DirectAnomalies<'p> {
         };
         self.add(AnomalyClass::LostUpdate, key, &[one, other], || {
             let both = format!("{} and {} both", describe_first(parsed, one), describe(parsed, other));
-            let (name, state) = (parsed.keys[key as usize], state());
+            let name = parsed.keys[key as usize];
+            let state = state();
             let did = match parsed.kind {
                 Kind::Lists => "appended",
                 Kind::Registers => "wrote",

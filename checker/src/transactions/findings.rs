@@ -90,8 +90,10 @@ impl TransactionCheck<'_, '_> {
         let mut edges: Vec<Dependency> = Vec::new();
         let mut is_proved = true;
         for (at, step) in cycle.steps.iter().enumerate() {
-            let (from, to) = (nodes.operations[step.from as usize], nodes.operations[step.to as usize]);
-            let (a, b) = (names[at].as_str(), names[(at + 1) % count].as_str());
+            let from = nodes.operations[step.from as usize];
+            let to = nodes.operations[step.to as usize];
+            let a = names[at].as_str();
+            let b = names[(at + 1) % count].as_str();
             let path = (step.kind == visibility::OVERWRITTEN).then(|| reasons.next()).flatten();
             let path: Vec<u32> = path
                 .into_iter()
@@ -166,11 +168,13 @@ impl TransactionCheck<'_, '_> {
             .into_iter()
             .find(|step| step.kind & (kind::TIME | kind::PROCESS) != 0)?;
         let index = |node: u32| self.nodes.operations[node as usize];
-        let (reader, writer) = (index(missed.from), index(missed.to));
+        let reader = index(missed.from);
+        let writer = index(missed.to);
         let explainer = EdgeExplainer { parsed: self.parsed };
         let read = explainer.reads(reader, missed.key).next()?;
         let what = self.parsed.kind.write_noun();
-        let (late, early) = (&self.operations[reader as usize], &self.operations[writer as usize]);
+        let late = &self.operations[reader as usize];
+        let early = &self.operations[writer as usize];
         let who = match before.kind & kind::PROCESS {
             0 => client(early),
             _ => "the same client".to_owned(),

@@ -318,7 +318,8 @@ fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u3
         }
         return None;
     }
-    let (node, is_commit) = (state / 2, state % 2 == 1);
+    let node = state / 2;
+    let is_commit = state % 2 == 1;
     let is_helper = graph.is_helper(node);
     // Index 0 is the edge from the begin of a transaction to its commit.
     if *next == 0 {

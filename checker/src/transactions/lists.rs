@@ -154,7 +154,8 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         for step in parsed.steps(operation as usize) {
             let view = &mut views[step.key() as usize];
-            (view.known, view.longest) = (None, &[]);
+            view.known = None;
+            view.longest = &[];
             view.appended.clear();
         }
     }
@@ -200,7 +201,8 @@ impl<'a, 'p> Lists<'a, 'p> {
         let key = &mut self.keys[number as usize];
         // Most reads share their memory with the longest one.
         let is_prefix = std::ptr::eq(key.longest.as_ptr(), list.as_ptr()) || key.longest.starts_with(list);
-        let (mut aborted, mut phantom) = (None, None);
+        let mut aborted = None;
+        let mut phantom = None;
         if is_prefix {
             // Reported once per key, for the first read that shows it.
             aborted = key.first_aborted.take_if(|at| *at < list.len());
@@ -251,7 +253,9 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         if let Some((at, writer)) = aborted.and_then(|at| Some((at, parsed.writer(number, &list[at])?))) {
             anomalies.read(AnomalyClass::G1a, number, &[writer.operation, operation], || {
-                let (read, element, writer) = (cut(list, at + 1), &list[at], describe(parsed, writer.operation));
+                let read = cut(list, at + 1);
+                let element = &list[at];
+                let writer = describe(parsed, writer.operation);
                 format!(
                     "as {read}, which includes {element} from {writer}, although that transaction had definitely \
                      failed"
@@ -278,7 +282,8 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
         if !writer.is_final && !writer.has_failed {
             anomalies.read(AnomalyClass::G1b, number, &[writer.operation, operation], || {
-                let (read, writer) = (cut(list, list.len()), describe(parsed, writer.operation));
+                let read = cut(list, list.len());
+                let writer = describe(parsed, writer.operation);
                 format!("as {read}, which includes only some of the elements appended by {writer}")
             });
         }
@@ -299,7 +304,8 @@ impl<'a, 'p> Lists<'a, 'p> {
             .chunk_by(|one, other| one.0 == other.0)
             .filter(|same| same.len() > 1)
         {
-            let ((key, length), operations) = (same[0].0, same.iter().map(|(_, operation)| *operation).collect_vec());
+            let (key, length) = same[0].0;
+            let operations = same.iter().map(|(_, operation)| *operation).collect_vec();
             anomalies.updates(key, &operations, || {
                 cut(&self.keys[key as usize].longest[..length], length)
             });
@@ -503,9 +509,11 @@ fn longest<'a>(parsed: &Transactions<'a>) -> Vec<Key<'a>> {
     let mut keys = vec![Key::default(); parsed.keys.len()];
     for operation in 0..parsed.operations.len() as u32 {
         for (key, value) in parsed.reads(operation) {
-            let (key, list) = (&mut keys[key as usize], value.elements);
+            let key = &mut keys[key as usize];
+            let list = value.elements;
             if list.len() > key.longest.len() {
-                (key.longest, key.read_by) = (list, operation);
+                key.longest = list;
+                key.read_by = operation;
             }
         }
     }
@@ -567,7 +575,8 @@ impl<'a> View<'a> {
         let lacks_own = self.appended.iter().copied().ne(own);
         let differs = self.known.is_some_and(|known| known != others);
         let rest = || {
-            let (read, mut appended) = (cut(list, list.len()), self.appended.iter().copied());
+            let read = cut(list, list.len());
+            let mut appended = self.appended.iter().copied();
             let expected = match self.known {
                 Some(known) => shown(&Value::List(known.iter().chain(appended).cloned().collect())),
                 None => format!("[… {}]", appended.join(" ")),

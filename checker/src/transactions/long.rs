@@ -83,7 +83,8 @@ impl LongHistory {
         }
         let (ending, completion) = match event {
             Event::Invoke(invocation) => {
-                let (process, index) = (invocation.process, self.operations.len());
+                let process = invocation.process;
+                let index = self.operations.len();
                 if let Some(open) = self.open.insert(process, index) {
                     let open = self.operations[open].invoked;
                     return Err(PairError::StillOpen { seq, process, open }.into());
@@ -120,9 +121,12 @@ impl LongHistory {
             .remove(&process)
             .ok_or(PairError::NotInvoked { seq, process })?;
         let operation = &mut self.operations[index];
-        (operation.ending, operation.cause) = (ending, completion.cause.clone());
-        (operation.completed, operation.completed_ns) = (Some(seq), Some(completion.time_ns));
-        (operation.revision, operation.term) = (completion.revision, completion.term);
+        operation.ending = ending;
+        operation.cause = completion.cause.clone();
+        operation.completed = Some(seq);
+        operation.completed_ns = Some(completion.time_ns);
+        operation.revision = completion.revision;
+        operation.term = completion.term;
         if ending == Ending::Ok {
             self.recording.complete(index, operation, steps)?;
         }

@@ -195,7 +195,8 @@ fn code_of(value: &Value) -> u64 {
 impl<'a> Transactions<'a> {
     /// Finds the writer of each value, which must be the only one.
     pub(super) fn new(recording: &'a Recording, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
-        let (steps, begins): (Vec<Step<'a>>, _) = (recording.steps().collect(), &recording.begins[..]);
+        let steps: Vec<Step<'a>> = recording.steps().collect();
+        let begins = &recording.begins[..];
         let all_writes = || {
             let steps = &steps;
             (0..).zip(operations).flat_map(move |(operation, recorded)| {
@@ -204,7 +205,8 @@ impl<'a> Transactions<'a> {
                     let Step::Write { key, value } = steps[step as usize] else {
                         return None;
                     };
-                    let (code, is_int) = (code_of(value), value.as_int().is_some());
+                    let code = code_of(value);
+                    let is_int = value.as_int().is_some();
                     Some((
                         key,
                         IndexedWrite {

@@ -88,12 +88,14 @@ impl<'a, 'p> Registers<'a, 'p> {
     ) {
         let parsed = self.parsed;
         for (step, source) in parsed.steps(operation as usize).iter().zip(sources) {
-            let (key, view) = (step.key(), &mut views[step.key() as usize]);
+            let key = step.key();
+            let view = &mut views[step.key() as usize];
             let value = match *step {
                 Step::Read { value: None, .. } => continue,
                 Step::Read { value: Some(read), .. } => read.value(),
                 Step::Write { value, .. } => {
-                    (view.value, view.is_written) = (Some(value), true);
+                    view.value = Some(value);
+                    view.is_written = true;
                     if let Some(read) = view.read {
                         self.external[read as usize].writes = true;
                     }

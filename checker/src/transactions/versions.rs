@@ -72,7 +72,8 @@ impl<'a> Versions<'a> {
                 undecided @ OrderResult::Undecided(_) => return undecided,
             }
             let sorted = self.accesses.nodes().sorted_by_key(|node| priority[*node as usize][1]);
-            let (sorted, mut end) = (sorted.collect_vec(), 0);
+            let sorted = sorted.collect_vec();
+            let mut end = 0;
             for at in sorted
                 .iter()
                 .positions(|node| refutation.nodes.binary_search(node).is_ok())

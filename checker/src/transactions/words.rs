@@ -75,13 +75,15 @@ impl<'a> EdgeExplainer<'a, '_> {
 
     /// Explains why `from`, called `a`, comes before `to`, called `b`.
     pub(super) fn reason(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
-        let (earlier, later) = (self.operation(from), self.operation(to));
+        let earlier = self.operation(from);
+        let later = self.operation(to);
         if of & kind::PROCESS != 0 {
             let holds = earlier.process == later.process && ended(earlier) < later.invoked.0;
             return holds.then(|| Reason::new(format!("client {} ran {a} before {b}", earlier.process)));
         }
         if of & kind::TIME != 0 {
-            let (end, begin) = (earlier.completed_ns?, later.invoked_ns);
+            let end = earlier.completed_ns?;
+            let begin = later.invoked_ns;
             return (ended(earlier) < later.invoked.0).then(|| {
                 Reason::new(format!(
                     "{a} completed at {}, before {b} started at {}",
@@ -131,7 +133,8 @@ impl<'a> EdgeExplainer<'a, '_> {
 
     /// Explains an edge by a reader to which `a` was visible over `distance` dependencies, and which read a key from `b`.
     pub(super) fn visible(&self, reader: u32, key: u32, distance: usize, [a, b]: [&str; 2]) -> Option<Reason> {
-        let (name, read) = (self.parsed.keys[key as usize], self.first_read(reader, key)?);
+        let name = self.parsed.keys[key as usize];
+        let read = self.first_read(reader, key)?;
         let through = if_any(distance - 1, |n| {
             format!(" through {n}", n = plural(n, "other transaction"))
         });
@@ -238,7 +241,8 @@ impl<'a> EdgeExplainer<'a, '_> {
             })
         })?;
         let client = self.operation(second).process;
-        let (old, new) = (shown(old), shown(new));
+        let old = shown(old);
+        let new = shown(new);
         let missed = match of & kind::RW {
             0 => String::new(),
             _ => format!("{a} read {name} as {}, and ", shown(self.reads_outside(from, key)?)),

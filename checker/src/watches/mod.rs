@@ -257,7 +257,8 @@ fn change(key: &str, value: Option<&Value>) -> String {
 
 /// Describes the keys of a watch for people.
 fn name(watch: &Watch) -> String {
-    let (key, end) = (&watch.range.key, &watch.range.end);
+    let key = &watch.range.key;
+    let end = &watch.range.end;
     match (key.as_str(), end.as_str()) {
         (_, "") => key.clone(),
         ("\0", "\0") => "all keys".to_owned(),
@@ -273,7 +274,8 @@ fn name(watch: &Watch) -> String {
 /// Returns the prefix of `key` whose keys end just before `end`, if there is one.
 fn prefix<'a>(key: &'a str, end: &str) -> Option<&'a str> {
     let prefix = key.get(..end.len())?;
-    let ((last, stem), (next, same)) = (prefix.as_bytes().split_last()?, end.as_bytes().split_last()?);
+    let (last, stem) = prefix.as_bytes().split_last()?;
+    let (next, same) = end.as_bytes().split_last()?;
     (stem == same && last.checked_add(1) == Some(*next)).then_some(prefix)
 }
 

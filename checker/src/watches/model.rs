@@ -128,10 +128,8 @@ impl<'a> UnchangedKeys<'a> {
     fn new(all: &'a [Watch], gaps: &[u64]) -> Self {
         let mut watches: BTreeMap<u64, Vec<&Watch>> = BTreeMap::new();
         for watch in all.iter().filter(|watch| watch.without == [false; 2]) {
-            let (from, reached) = (
-                gaps.partition_point(|gap| *gap < unsigned(watch.first)),
-                unsigned(watch.reached()),
-            );
+            let from = gaps.partition_point(|gap| *gap < unsigned(watch.first));
+            let reached = unsigned(watch.reached());
             for gap in gaps[from..].iter().take_while(|gap| **gap <= reached) {
                 watches.entry(*gap).or_default().push(watch);
             }

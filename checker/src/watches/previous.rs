@@ -12,7 +12,8 @@ use super::{GuaranteeViolation, change};
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
-        let (key, revision) = (event.key.as_str(), event.revision);
+        let key = event.key.as_str();
+        let revision = event.revision;
         let previous = change(&before.key, before.value.as_ref());
         let shown = format!("received {event} with the previous value {previous}");
         if before.key != key || event.creates() {

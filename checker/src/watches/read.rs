@@ -269,7 +269,8 @@ impl Watch {
 /// # Errors
 /// Returns an error if an operation is not of this specification.
 pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOperation> {
-    let (mut known, mut watches) = (Changes::default(), Vec::new());
+    let mut known = Changes::default();
+    let mut watches = Vec::new();
     for (index, operation) in operations.iter().enumerate() {
         let fields = Fields::named(SPECIFICATION, operation);
         let is_answered = operation.ending == Ending::Ok;
@@ -402,7 +403,8 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
     let requested = list(operation.input.get("watches")?)?;
     let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
     for response in list(operation.output.get("responses")?)? {
-        let (id, revision) = (number(response, "watch"), number(response, "revision"));
+        let id = number(response, "watch");
+        let revision = number(response, "revision");
         if id == ALL && response.get("created").is_none() && response.get("canceled").is_none() {
             let open = watches.iter_mut().flatten().filter(|watch| !watch.is_over);
             open.for_each(|watch| watch.responses.push(Response::Progress(revision)));

@@ -31,7 +31,8 @@ fn checked(more: &[String]) -> HistoryVerdict {
         let [function, input, output, revision] = parts[..] else {
             panic!("{line}")
         };
-        let (seq, time) = (index * 2, index * 1_000_000);
+        let seq = index * 2;
+        let time = index * 1_000_000;
         text.push(format!(
             r#"{{"type":"invoke","seq":{seq},"time_ns":{time},"process":0,"node":"n1","function":"{function}","input":{input}}}"#
         ));

@@ -132,14 +132,17 @@ pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
     }
     let mut result = FinalWatches::default();
     for (node, streams) in streams {
-        let (mut until, mut reached, mut silent) = (0, 0, Vec::new());
+        let mut until = 0;
+        let mut reached = 0;
+        let mut silent = Vec::new();
         for index in streams {
             let stream = &operations[index];
             until = number(&stream.input, "until");
             let watches = super::read::stream(stream, index).unwrap_or_default();
             let now = watches.iter().map(Watch::reached).max().unwrap_or(0);
             if now > reached {
-                (reached, silent) = (now, Vec::new());
+                reached = now;
+                silent = Vec::new();
             } else if let Some(listened) = listened_ns(stream).filter(|listened| *listened >= FINAL_LISTENS_MIN_NS) {
                 silent.push((index, listened));
             }

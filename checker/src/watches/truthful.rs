@@ -13,7 +13,8 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         return Some(GuaranteeViolation::new(event.revision, what));
     }
     for event in watch.events() {
-        let (key, revision) = (event.key.as_str(), event.revision);
+        let key = event.key.as_str();
+        let revision = event.revision;
         let received = format!("received {event}");
         if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
             return Some(GuaranteeViolation::new(

@@ -29,10 +29,12 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Guarante
         let key = (list.range.key.as_str(), list.range.end.as_str(), list.revision);
         views.entry(key).or_insert_with(|| list.values.clone());
     }
-    let (mut found, mut compared) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut compared = 0;
     for index in order {
         let watch = &watches[index];
-        let (key, end) = (watch.range.key.as_str(), watch.range.end.as_str());
+        let key = watch.range.key.as_str();
+        let end = watch.range.end.as_str();
         if watch.without != [false; 2] || watch.is_cut {
             continue;
         }

@@ -150,7 +150,8 @@ impl WeakModelCheck<'_> {
         let mut sentences = Vec::new();
         for (at, (version, why)) in cycle.steps.iter().enumerate() {
             let next = cycle.steps[(at + 1) % cycle.steps.len()].0;
-            let (old, new) = (&all[*version as usize], &all[next as usize]);
+            let old = &all[*version as usize];
+            let new = &all[next as usize];
             let because = match *why {
                 OrderReason::Initial => format!("{old} is the initial value of {key}"),
                 OrderReason::Swapped(id) => {
@@ -341,7 +342,8 @@ impl WeakModelCheck<'_> {
     /// Describes the request and its time for people.
     fn describe(&self, id: usize) -> String {
         let operation = &self.operations[id];
-        let (client, at) = (client(operation), explain::seconds(operation.invoked_ns));
+        let client = client(operation);
+        let at = explain::seconds(operation.invoked_ns);
         format!("{} by {client} at {at}", self.specification.label(operation))
     }
 

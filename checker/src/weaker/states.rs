@@ -56,7 +56,8 @@ pub(super) fn search(
     let mut ready: BTreeSet<(u8, usize)> = BTreeSet::new();
     let mut last: BTreeMap<ProcessId, usize> = BTreeMap::new();
     for index in 0..items.len() {
-        let (entry, process) = (items[index].entry, operations[items[index].entry.id].process);
+        let entry = items[index].entry;
+        let process = operations[items[index].entry.id].process;
         match last.get(&process) {
             Some(before) => items[*before].next.push(index),
             None => drop(ready.insert((ranks[index], index))),
@@ -70,7 +71,9 @@ pub(super) fn search(
     let mut furthest = (usize::MAX, Vec::new());
     // The operations that were taken, each with the state and the fingerprint before it.
     let mut taken: Vec<(usize, Erased, u128)> = Vec::new();
-    let (mut fingerprint, mut visited, mut from) = (0u128, HashSet::new(), (0, 0));
+    let mut fingerprint = 0u128;
+    let mut visited = HashSet::new();
+    let mut from = (0, 0);
     while left > 0 {
         if let Some(limit) = budget.reached(32 * visited.len() as u64) {
             return SearchResult::Open(limit);
@@ -113,7 +116,8 @@ pub(super) fn search(
             return SearchResult::None(furthest.1);
         };
         let item = &items[index];
-        (states[item.key], fingerprint) = (before, earlier);
+        states[item.key] = before;
+        fingerprint = earlier;
         for next in &item.next {
             ready.remove(&(ranks[*next], *next));
         }

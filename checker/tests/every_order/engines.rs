@@ -146,7 +146,8 @@ fn against_every_order<S: Spec + std::fmt::Debug>(kind: u64, mut op: impl FnMut(
 fn mutated<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
     let mut entries = entries.to_vec();
     let any = |draw: &mut Draw, entries: &[Entry<S>]| draw.below(entries.len() as u64) as usize;
-    let (one, other) = (any(draw, &entries), any(draw, &entries));
+    let one = any(draw, &entries);
+    let other = any(draw, &entries);
     match draw.below(3) {
         0 if entries[one].end.is_some() && entries[other].end.is_some() => {
             entries[one].ret = entries[other].ret.clone();
@@ -168,7 +169,9 @@ fn mutated<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
 /// linearized operations: remembered dead ends only matter if configurations have different pasts.
 fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: impl FnMut(&mut Draw, usize) -> S::Op) {
     let mut draw = Draw::new(seed);
-    let (mut legal, mut illegal, mut windows) = (0, 0, 0);
+    let mut legal = 0;
+    let mut illegal = 0;
+    let mut windows = 0;
     for round in 0..rounds() / 20 {
         let odds = Odds {
             lies: [10, 30][draw.below(2) as usize],
@@ -207,7 +210,8 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
 fn registers_with_many_indeterminate() {
     against_all_sets::<CasRegister>(21, 3, |draw, _| {
         let mut value = || Value::Int(draw.below(3) as i64);
-        let (expect, to) = (value(), value());
+        let expect = value();
+        let to = value();
         let action = match draw.below(4) {
             0..2 => cas_register::Action::Read,
             2 => cas_register::Action::Write(to),
@@ -261,7 +265,8 @@ fn registers_of_values_of_many_types() {
     ];
     against_every_order::<CasRegister>(23, |draw, _| {
         let mut value = || values[draw.below(values.len() as u64) as usize].clone();
-        let (expect, to) = (value(), value());
+        let expect = value();
+        let to = value();
         let action = match draw.below(4) {
             0..2 => cas_register::Action::Read,
             2 => cas_register::Action::Write(to),
@@ -291,7 +296,8 @@ fn registers_as_jepsen_records_them() {
             0 => Value::Null,
             value => Value::Int(value as i64),
         };
-        let (expect, to) = (value(), value());
+        let expect = value();
+        let to = value();
         let action = match draw.below(3) {
             0 => cas_register::Action::Read,
             1 => cas_register::Action::Write(to),
@@ -472,7 +478,10 @@ fn recorded(draw: &mut Draw, entries: &mut [Entry<EtcdKv>]) {
         for answer in answers.into_iter().flatten().filter(|_| erases_numbers) {
             match answer {
                 etcd_kv::Answer::Range { kvs, .. } => kvs.iter_mut().for_each(|kv| {
-                    (kv.modified, kv.created, kv.version, kv.lease) = (None, None, None, None);
+                    kv.modified = None;
+                    kv.created = None;
+                    kv.version = None;
+                    kv.lease = None;
                 }),
                 etcd_kv::Answer::Put { prev } => *prev = None,
                 etcd_kv::Answer::Delete { prev, .. } => *prev = None,
@@ -485,7 +494,9 @@ fn recorded(draw: &mut Draw, entries: &mut [Entry<EtcdKv>]) {
 #[test]
 fn revisions() {
     let mut draw = first(13);
-    let (mut decided, mut legal, mut left) = (0, 0, 0);
+    let mut decided = 0;
+    let mut legal = 0;
+    let mut left = 0;
     for round in 0..rounds() {
         let odds = Odds {
             erased: 0,

@@ -72,10 +72,8 @@ fn following_agrees_with_trying_every_order_at_every_moment() {
         match followed(&events) {
             (Some((index, violation)), _) => {
                 counts[0] += 1;
-                let (now, before) = (
-                    events[index].seq().0,
-                    index.checked_sub(1).map(|index| events[index].seq().0),
-                );
+                let now = events[index].seq().0;
+                let before = index.checked_sub(1).map(|index| events[index].seq().0);
                 assert!(
                     !brute::try_every_order(&known_at(&entries, now)),
                     "round {round}: {violation:?} is none: {entries:#?}"
@@ -225,8 +223,10 @@ fn who_reads_ahead_sees_all_events_until_he_has_seen_enough() {
     made.expect("a vector takes everything");
     let bytes = writer.finish().expect("a vector takes everything");
     let reader = || Reader::new(Path::new("x.bin"), Cursor::new(bytes.clone())).expect("a head");
-    let (mut one_by_one, mut ahead) = (Zones::<Register>::default(), Zones::<Register>::default());
-    let (mut expected, mut found) = (Vec::new(), Vec::new());
+    let mut one_by_one = Zones::<Register>::default();
+    let mut ahead = Zones::<Register>::default();
+    let mut expected = Vec::new();
+    let mut found = Vec::new();
     let mut direct = reader();
     while let Some(event) = direct.next_view().expect("just written") {
         expected.extend(one_by_one.look(event).expect("a history of registers"));

@@ -244,7 +244,8 @@ fn longer_histories_are_followed_as_they_are_checked() {
         time: None,
         ..Options::default()
     };
-    let (mut reported_of_all, mut undecided_of_all) = (0, 0);
+    let mut reported_of_all = 0;
+    let mut undecided_of_all = 0;
     let histories = if cfg!(debug_assertions) { 10 } else { 100 };
     for (kind, names, given_up_max) in [
         ("kv", 5, 5),
@@ -258,7 +259,9 @@ fn longer_histories_are_followed_as_they_are_checked() {
         ("multi-register", 5, 50),
         ("etcd-kv", 5, 50),
     ] {
-        let (mut reported, mut given_up, mut undecided) = (0, 0, 0);
+        let mut reported = 0;
+        let mut given_up = 0;
+        let mut undecided = 0;
         for seed in 0..histories {
             let run = Run {
                 kind,

@@ -88,7 +88,11 @@ fn followed(events: &[Event]) -> (Option<Violation>, Followed) {
 
 #[test]
 fn following_deletes_agrees_with_trying_every_order() {
-    let (mut held, mut violated, mut given_up, mut truthful, mut missed) = (0u64, 0u64, 0u64, 0u64, 0u64);
+    let mut held = 0u64;
+    let mut violated = 0u64;
+    let mut given_up = 0u64;
+    let mut truthful = 0u64;
+    let mut missed = 0u64;
     for round in 0..5 * rounds() {
         let mut draw = Draw::new(round);
         let odds = Odds {
@@ -202,7 +206,8 @@ fn what_stays_open_is_indeterminate_at_the_end() {
         key: "k".into(),
         action: Action::Delete,
     };
-    let (one, two) = (ProcessId(1), ProcessId(2));
+    let one = ProcessId(1);
+    let two = ProcessId(2);
     let read = Op::read("k");
     let value = |value: Value| Ret::Value(value);
     let mut events = vec![

@@ -47,7 +47,8 @@ fn lines(events: &[Event]) -> String {
 
 #[test]
 fn what_the_model_allows_is_never_accused() {
-    let (mut draw, mut open) = (Draw::new(1), 0);
+    let mut draw = Draw::new(1);
+    let mut open = 0;
     let rounds = crate::small::rounds();
     for round in 0..rounds {
         let shape = shape(&mut draw, None);

@@ -20,7 +20,8 @@ const TTL_MS: u64 = 2_000;
 /// Numbers the events, each of which comes with its time in milliseconds.
 pub fn events_of(lines: Vec<(u64, Json)>) -> Vec<Event> {
     let event = |(seq, (time_ms, mut line)): (usize, (u64, Json))| {
-        (line["seq"], line["time_ns"]) = (seq.into(), (time_ms * 1_000_000).into());
+        line["seq"] = seq.into();
+        line["time_ns"] = (time_ms * 1_000_000).into();
         serde_json::from_value(line).expect("an event")
     };
     lines.into_iter().enumerate().map(event).collect()
@@ -126,7 +127,8 @@ impl Server {
                 let last = self.granted;
                 let is_known = self.holders.contains(&last) && self.is_young(last);
                 self.granted += i64::from(!self.errs(Wrong::IdReused, open, is_known));
-                let (requested_ms, deadline_ms) = (open.sent_ms, self.now_ms + TTL_MS);
+                let requested_ms = open.sent_ms;
+                let deadline_ms = self.now_ms + TTL_MS;
                 self.leases.insert(
                     self.granted,
                     Lease {
@@ -249,7 +251,8 @@ impl Client {
             };
             self.steps.reverse();
         }
-        let (function, lease) = (self.steps.pop().expect("a step"), self.lease);
+        let function = self.steps.pop().expect("a step");
+        let lease = self.lease;
         if ["unlock", "revoke"].contains(&function) {
             server.ending.push(lease);
         }
@@ -324,7 +327,8 @@ fn history(specification: &str, draw: &mut Draw, steps: u64, wrong: Option<Wrong
                 let line =
                     json!({"type": "invoke", "process": process, "node": "n1", "function": function, "input": input});
                 lines.push((server.now_ms, line));
-                let (sent_ms, is_lost) = (server.now_ms, draw.percent(lost));
+                let sent_ms = server.now_ms;
+                let is_lost = draw.percent(lost);
                 client.open = Some(Open {
                     process,
                     function,

@@ -75,7 +75,8 @@ fn keys_at(model: &mut EtcdKv, revision: u64) -> BTreeMap<String, Json> {
 
 /// Returns the events of each revision, with their keys and previous values.
 fn changes(model: &mut EtcdKv) -> Vec<Vec<(String, Json)>> {
-    let (mut all, mut before) = (vec![Vec::new(); 2], BTreeMap::new());
+    let mut all = vec![Vec::new(); 2];
+    let mut before = BTreeMap::new();
     for revision in 2..=model.revision() {
         let after = keys_at(model, revision);
         let mut keys: Vec<&String> = before.keys().chain(after.keys()).collect();
@@ -113,7 +114,8 @@ fn watch(draw: &mut Draw, changes: &[Vec<(String, Json)>], opened: u64, closed: 
     if first != opened + 1 {
         input["revision"] = first.into();
     }
-    let (wants_previous, without) = (draw.percent(50), ["put", "delete"].get(draw.below(12) as usize));
+    let wants_previous = draw.percent(50);
+    let without = ["put", "delete"].get(draw.below(12) as usize);
     input["fragment"] = true.into();
     if wants_previous {
         input["prev"] = true.into();
@@ -121,10 +123,8 @@ fn watch(draw: &mut Draw, changes: &[Vec<(String, Json)>], opened: u64, closed: 
     if let Some(without) = without {
         input["without"] = json!([without]);
     }
-    let (key, end) = (
-        input["key"].as_str().expect("a key"),
-        input["end"].as_str().expect("an end"),
-    );
+    let key = input["key"].as_str().expect("a key");
+    let end = input["end"].as_str().expect("an end");
     let is_watched = |name: &str| {
         if end.is_empty() {
             name == key
@@ -254,7 +254,8 @@ fn options() -> Options {
 
 #[test]
 fn watches_of_the_model_are_never_accused() {
-    let (mut passed, mut open) = (0, 0);
+    let mut passed = 0;
+    let mut open = 0;
     for seed in 0..HISTORIES {
         let mut draw = Draw::new(seed);
         let shape = shape(&mut draw);

@@ -279,7 +279,8 @@ impl Long {
         let mut clients: Vec<Option<Open>> = (0..self.clients).map(|_| None).collect();
         let mut processes: Vec<u32> = (0..self.clients).collect();
         let mut next_process = self.clients;
-        let (mut begun, mut value) = (0, 0);
+        let mut begun = 0;
+        let mut value = 0;
         // Indeterminate operations that have not taken effect yet.
         let mut late: Vec<(&'static str, Value)> = Vec::new();
         while begun < self.operations || clients.iter().any(Option::is_some) {

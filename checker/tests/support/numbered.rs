@@ -125,7 +125,11 @@ impl Run {
         let mut seen: Vec<Value> = vec![Value::Null; self.keys as usize];
         // Indeterminate operations that will still take effect.
         let mut late: Vec<(usize, Op)> = Vec::new();
-        let (mut begun, mut busy, mut last, mut seq, mut revision) = (0, 0, 0i64, 0u64, 1i64);
+        let mut begun = 0;
+        let mut busy = 0;
+        let mut last = 0i64;
+        let mut seq = 0u64;
+        let mut revision = 1i64;
         while begun < self.operations || busy > 0 {
             let client = draw.below(self.clients as u64) as usize;
             if !late.is_empty() && draw.percent(1) {
@@ -137,7 +141,8 @@ impl Run {
                 None => {
                     let key = draw.below(self.keys) as usize;
                     let op = self.op(&mut draw, key, &seen[key], &mut last);
-                    (begun, busy) = (begun + 1, busy + 1);
+                    begun += 1;
+                    busy += 1;
                     let process = ProcessId(processes[client]);
                     let event = invocation(seq, process, &op);
                     let is_indeterminate = op.action != Action::Read && draw.below(1_000) < self.indeterminate;

@@ -47,7 +47,8 @@ pub fn small_of<S: Spec>(
     odds: Odds,
     mut op: impl FnMut(&mut Draw, usize) -> S::Op,
 ) -> Vec<Entry<S>> {
-    let (operations, clients) = (operations as usize, clients as usize);
+    let operations = operations as usize;
+    let clients = clients as usize;
     let mut object = S::default();
     let mut other = S::default();
     let mut entries: Vec<Entry<S>> = Vec::new();

@@ -53,7 +53,9 @@ impl Run {
         let mut clients: Vec<Option<Busy>> = (0..self.clients).map(|_| None).collect();
         let mut processes: Vec<u32> = (0..self.clients as u32).collect();
         let mut late: Vec<(&'static str, Value)> = Vec::new();
-        let (mut begun, mut busy, mut seq) = (0, 0, 0);
+        let mut begun = 0;
+        let mut busy = 0;
+        let mut seq = 0;
         while begun < self.operations || busy > 0 {
             let client = draw.below(self.clients as u64) as usize;
             if !late.is_empty() && draw.below(20) == 0 {
@@ -68,7 +70,8 @@ impl Run {
                 None => {
                     let process = processes[client];
                     let (function, input) = world.ask(self, &mut draw, begun as i64 + 1, client);
-                    (begun, busy) = (begun + 1, busy + 1);
+                    begun += 1;
+                    busy += 1;
                     clients[client] = Some(Busy {
                         process,
                         function,

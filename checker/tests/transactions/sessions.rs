@@ -27,7 +27,8 @@ fn execute(draw: &mut Draw, count: usize, sessions: u64, keys: u64, stale: u64) 
             let keys = (0..draw.below(4)).map(|_| char::from_u32(0x4e00 + draw.below(keys) as u32).unwrap());
             keys.unique().collect_vec()
         };
-        let (read, mut writes) = (some_keys(), some_keys());
+        let read = some_keys();
+        let mut writes = some_keys();
         writes.extend((read.is_empty() && writes.is_empty()).then_some('z'));
         let reads = read.into_iter().map(|key| {
             let mut writers = txns.iter().positions(|txn| txn.writes.contains(&key));
@@ -63,7 +64,8 @@ fn verdict(txns: &[Executed], model: ConsistencyModel, options: &Options) -> His
 
 /// Decides causal consistency with the whole causal past of each transaction, and an edge for every visible write.
 fn is_causal(txns: &[Executed]) -> bool {
-    let (mut pasts, mut edges) = (Vec::<BTreeSet<usize>>::new(), Vec::new());
+    let mut pasts = Vec::<BTreeSet<usize>>::new();
+    let mut edges = Vec::new();
     for (reader, txn) in txns.iter().enumerate() {
         let before = txns[..reader].iter().rposition(|other| other.session == txn.session);
         let direct = txn.reads.iter().filter_map(|(_, writer)| *writer).chain(before);
@@ -78,7 +80,8 @@ fn is_causal(txns: &[Executed]) -> bool {
         pasts.push(past);
     }
     while !edges.is_empty() {
-        let (targets, count) = (edges.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>(), edges.len());
+        let targets = edges.iter().map(|(_, to)| *to).collect::<BTreeSet<_>>();
+        let count = edges.len();
         edges.retain(|(from, _)| targets.contains(from));
         if edges.len() == count {
             return false;
@@ -89,7 +92,8 @@ fn is_causal(txns: &[Executed]) -> bool {
 
 #[test]
 fn causal_consistency_is_that_of_whole_causal_pasts() {
-    let (mut draw, mut outcomes) = (Draw::new(1), [0, 0]);
+    let mut draw = Draw::new(1);
+    let mut outcomes = [0, 0];
     for round in 0..crate::support::cases(1_200u64) {
         let txns = execute(&mut draw, 30, 2 + round % 17, 4 + round % 7, 3 + round % 20);
         // With so little memory, each pass has one column.
@@ -98,7 +102,8 @@ fn causal_consistency_is_that_of_whole_causal_pasts() {
             memory_bytes,
             ..Options::default()
         };
-        let (verdict, expected) = (verdict(&txns, ConsistencyModel::Causal, &options), is_causal(&txns));
+        let verdict = verdict(&txns, ConsistencyModel::Causal, &options);
+        let expected = is_causal(&txns);
         assert_eq!(
             verdict.outcome == Outcome::Pass,
             expected,

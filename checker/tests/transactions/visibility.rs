@@ -119,7 +119,8 @@ fn generated(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {
 #[test]
 fn a_history_gets_the_same_verdict_event_by_event() {
     for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
-        let (events, options) = (generated(1_000, wrong), Options::default());
+        let events = generated(1_000, wrong);
+        let options = Options::default();
         for model in [None, Some(ConsistencyModel::Causal)] {
             let mut long = LongHistory::new("list-append", model).unwrap();
             events.iter().for_each(|event| long.event(event).unwrap());
@@ -130,10 +131,8 @@ fn a_history_gets_the_same_verdict_event_by_event() {
             let mut writer = binary::Writer::new(Vec::new(), binary::Compression::None).unwrap();
             events.iter().for_each(|event| writer.write(event).unwrap());
             let bytes = std::io::Cursor::new(writer.finish().unwrap());
-            let (mut reader, mut batch) = (
-                binary::Reader::new("memory".as_ref(), bytes).unwrap(),
-                binary::Batch::default(),
-            );
+            let mut reader = binary::Reader::new("memory".as_ref(), bytes).unwrap();
+            let mut batch = binary::Batch::default();
             let mut viewed = LongHistory::new("list-append", model).unwrap();
             while reader.next_batch(&mut batch).is_ok() && !batch.is_empty() {
                 for (event, steps) in batch.events_and_values() {

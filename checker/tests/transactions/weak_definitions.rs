@@ -109,7 +109,8 @@ fn respects_visibility(model: ConsistencyModel, order: &[&Small], reads: &[Exter
     }
     let pairs = || (0..order.len()).cartesian_product(0..order.len());
     let is_direct = |&(one, other): &(usize, usize)| {
-        let (earlier, later) = (order[one], order[other]);
+        let earlier = order[one];
+        let later = order[other];
         let in_session =
             earlier.process == later.process && earlier.ending == Ending::Ok && earlier.began < later.began;
         in_session && model != ConsistencyModel::ReadAtomic

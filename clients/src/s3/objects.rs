@@ -20,7 +20,8 @@ const NOT_A_LISTING: RequestError = RequestError::Invalid("it is not a complete 
 impl Http {
     /// Returns the names, after the run's prefix, of the run's objects that start with `start`.
     pub async fn list(&mut self, start: &str, page_size: u32) -> Result<Vec<String>, RequestError> {
-        let (mut names, mut token) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut token = None;
         for _ in 0..PAGES_MAX {
             let request = Request::bucket("GET").query("list-type", "2");
             let request = request.query("prefix", format!("{}{start}", self.bucket.prefix));

@@ -193,7 +193,9 @@ fn read_profile(url: &Url, variable: Environment<'_>) -> Result<Profile, ClientE
 
 /// Returns the section `[NAME]` or `[profile NAME]` of an INI file, without its nested settings.
 fn section(text: &str, name: &str) -> Profile {
-    let (mut profile, mut is_inside, mut is_nested) = (Profile::new(), false, false);
+    let mut profile = Profile::new();
+    let mut is_inside = false;
+    let mut is_nested = false;
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         if let Some((header, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let header = header.trim();

@@ -38,7 +38,8 @@ impl Canonical<'_> {
 
     /// Adds the headers that authenticate the request.
     pub fn sign(&mut self, credentials: &Credentials, region: &str, now: Timestamp) {
-        let (time, payload) = (now.strftime("%Y%m%dT%H%M%SZ").to_string(), sha256(self.body));
+        let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
+        let payload = sha256(self.body);
         self.headers.insert("x-amz-date", time.clone());
         self.headers.insert("x-amz-content-sha256", payload.clone());
         if let Some(token) = &credentials.token {
@@ -46,7 +47,8 @@ impl Canonical<'_> {
         }
         let names = self.headers.keys().copied().collect::<Vec<_>>().join(";");
         let headers = self.headers.iter().map(|(name, value)| format!("{name}:{value}\n"));
-        let ((path, query), headers) = (self.target(), headers.collect::<String>());
+        let (path, query) = self.target();
+        let headers = headers.collect::<String>();
         let request = format!("{}\n{path}\n{query}\n{headers}\n{names}\n{payload}", self.method);
         let parts = [&time[..8], region, "s3", "aws4_request"];
         let scope = parts.join("/");
@@ -56,7 +58,8 @@ impl Canonical<'_> {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
             hmac::sign(&key, part.as_bytes()).as_ref().to_vec()
         });
-        let (key, signature) = (credentials.key.expose(), hex::encode(signature));
+        let key = credentials.key.expose();
+        let signature = hex::encode(signature);
         let value = format!("AWS4-HMAC-SHA256 Credential={key}/{scope}, SignedHeaders={names}, Signature={signature}");
         self.headers.insert("authorization", value);
     }

@@ -64,7 +64,8 @@ fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
 fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (Http, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = url(listener.local_addr().unwrap());
-    let ((sender, requests), responses) = (mpsc::channel(), responses.to_vec());
+    let (sender, requests) = mpsc::channel();
+    let responses = responses.to_vec();
     std::thread::spawn(move || {
         let mut stream = BufReader::new(listener.accept().unwrap().0);
         for response in responses {
@@ -208,10 +209,8 @@ async fn a_cas_sends_the_tag_of_the_expected_value() {
     }
     assert!(!session.is_open());
     let summary = |head: String| (head[..15].to_owned(), head.contains("If-Match: \"tag\""));
-    let (get, put) = (
-        ("GET /b/run-a-k ".to_owned(), false),
-        ("PUT /b/run-a-k ".to_owned(), true),
-    );
+    let get = ("GET /b/run-a-k ".to_owned(), false);
+    let put = ("PUT /b/run-a-k ".to_owned(), true);
     assert_eq!(
         Vec::from_iter(requests.iter().map(summary)),
         [get.clone(), get, put.clone(), put]

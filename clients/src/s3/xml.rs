@@ -6,7 +6,9 @@ use quick_xml::events::Event;
 
 /// Returns the content of each element with this name, at any depth, or `None` if the text is malformed.
 pub(super) fn elements(xml: &str, name: &str) -> Option<Vec<String>> {
-    let (mut reader, mut found, mut depth) = (Reader::from_str(xml), Vec::new(), 0_usize);
+    let mut reader = Reader::from_str(xml);
+    let mut found = Vec::new();
+    let mut depth = 0_usize;
     loop {
         match reader.read_event().ok()? {
             Event::Start(start) if start.local_name().as_ref() == name.as_bytes() => {

@@ -183,7 +183,8 @@ impl SqlService {
 
     /// Returns a connection to the first server that the run may write to, and the indexes of the replicas.
     async fn find_primary(&self, needs_all: bool) -> Result<(Admin<'_>, Vec<usize>), ClientError> {
-        let (mut primary, mut replicas) = (None, Vec::new());
+        let mut primary = None;
+        let mut replicas = Vec::new();
         let mut reason = ClientError::from(TopologyError::ReadOnly);
         for index in 0..self.logins.len() {
             let mut admin = match self.log_in(index).await {
@@ -296,7 +297,8 @@ impl SqlService {
 
     /// Waits until a server has the tables, which also shows that the URLs belong to one database.
     async fn wait_for_tables(&self, index: usize, table: &str) -> Result<(), ClientError> {
-        let (mut admin, sql) = (self.log_in(index).await?, [format!("SELECT val FROM {table}")]);
+        let mut admin = self.log_in(index).await?;
+        let sql = [format!("SELECT val FROM {table}")];
         for _ in 0..REPLICATION_POLLS {
             if admin.accepts(&sql).await? {
                 return Ok(());

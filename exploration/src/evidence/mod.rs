@@ -98,7 +98,8 @@ impl Validator {
     pub fn observe(&mut self, node: NodeId, incarnation: Incarnation, at_ns: u64, stamped: &Stamped, judged: bool) {
         let (current, number, known) = self.nodes.entry(node).or_default();
         if *current != incarnation {
-            (*current, *number) = (incarnation, 0);
+            *current = incarnation;
+            *number = 0;
         }
         if judged {
             let said = ReportingNode {

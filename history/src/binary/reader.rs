@@ -92,7 +92,9 @@ impl Tables {
         self.written.clear();
         self.texts.clear();
         self.members.clear();
-        (self.seq, self.time_ns, self.revision) = (0, 0, 0);
+        self.seq = 0;
+        self.time_ns = 0;
+        self.revision = 0;
     }
 }
 
@@ -170,7 +172,8 @@ impl Reader {
         if self.taken == self.batch.heads.len() {
             let mut batch = std::mem::take(&mut self.batch);
             let read = self.read(&mut batch);
-            (self.batch, self.taken) = (batch, 0);
+            self.batch = batch;
+            self.taken = 0;
             read?;
         }
         let head = self.batch.heads.get(self.taken).copied();
@@ -207,7 +210,8 @@ impl Reader {
                 what,
             });
             // Nothing after an error can be interpreted.
-            (self.at, self.is_at_end) = (self.plain.len(), true);
+            self.at = self.plain.len();
+            self.is_at_end = true;
         }
         match self.wrong.take_if(|_| batch.is_empty()) {
             Some(wrong) => Err(wrong),
@@ -230,7 +234,8 @@ impl Reader {
             return Err("the header is corrupt (CRC-32C mismatch)".to_owned());
         }
         let number = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
-        let (layout, events) = (number(MAGIC.len()), number(MAGIC.len() + 2));
+        let layout = number(MAGIC.len());
+        let events = number(MAGIC.len() + 2);
         let known = Header::VERSION_MIN..=Header::VERSION;
         if layout != VERSION || !known.contains(&u32::from(events)) {
             return Err(format!(
@@ -275,7 +280,10 @@ impl Reader {
             return self.corrupt("the block header is corrupt (CRC-32C mismatch)");
         }
         let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (kind, stored, plain, crc) = (head[0], number(1) as usize, number(5) as usize, number(9));
+        let kind = head[0];
+        let stored = number(1) as usize;
+        let plain = number(5) as usize;
+        let crc = number(9);
         if stored > BLOCK_BYTES_MAX || plain > BLOCK_BYTES_MAX {
             return self.corrupt(&format!("the block is larger than {BLOCK_BYTES_MAX} bytes"));
         }
@@ -360,7 +368,8 @@ impl Decoder<'_> {
     /// the error.
     fn events(&mut self) -> (usize, Option<String>) {
         while self.cursor.left() > 0 && !self.batch.is_full() {
-            (self.text_bytes, self.values) = (0, 1);
+            self.text_bytes = 0;
+            self.values = 1;
             let head = match self.event() {
                 Ok(head) => head,
                 Err(what) => return (self.cursor.left(), Some(what)),
@@ -416,7 +425,8 @@ impl Decoder<'_> {
             return Err(what.to_owned());
         }
         let event: Event = serde_json::from_slice(json).map_err(|error| format!("not an event: {error}"))?;
-        (self.tables.seq, self.tables.time_ns) = (event.seq().0, event.time_ns());
+        self.tables.seq = event.seq().0;
+        self.tables.time_ns = event.time_ns();
         self.batch.others.push(event);
         Ok(EventHeader::Other(self.batch.others.len() as u32 - 1))
     }

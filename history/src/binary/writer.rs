@@ -146,7 +146,9 @@ impl<W: Write> Writer<W> {
         self.block.clear();
         self.texts.clear();
         self.members.clear();
-        (self.seq, self.time_ns, self.revision) = (0, 0, 0);
+        self.seq = 0;
+        self.time_ns = 0;
+        self.revision = 0;
     }
 
     fn put(&mut self, event: &Event) -> io::Result<()> {
@@ -161,7 +163,8 @@ impl<W: Write> Writer<W> {
                 self.block.push(kind::OTHER);
                 put_number(&mut self.block, json.len() as u64);
                 self.block.extend_from_slice(&json);
-                (self.seq, self.time_ns) = (event.seq().0, event.time_ns());
+                self.seq = event.seq().0;
+                self.time_ns = event.time_ns();
                 Ok(())
             }
         }
@@ -224,7 +227,8 @@ impl<W: Write> Writer<W> {
     fn put_seq_and_time(&mut self, seq: u64, time_ns: u64) {
         put_signed(&mut self.block, seq.wrapping_sub(self.seq) as i64);
         put_signed(&mut self.block, time_ns.wrapping_sub(self.time_ns) as i64);
-        (self.seq, self.time_ns) = (seq, time_ns);
+        self.seq = seq;
+        self.time_ns = time_ns;
     }
 
     fn put_text(&mut self, text: &str) -> io::Result<()> {

@@ -75,7 +75,8 @@ impl Member {
                 self.log.recover(*last);
                 self.is_cutting = false;
                 self.configurations.clear();
-                (self.commit, self.applied) = (None, None);
+                self.commit = None;
+                self.applied = None;
                 self.purged = purged.map(|purged| purged.index);
             }
             Evidence::Vote {

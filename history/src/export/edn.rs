@@ -67,7 +67,8 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
             && LOG_FUNCTIONS.contains(&operation.function.as_str())
     });
     if !is_log && keyed != 0 && keyed != operations.len() {
-        let (all, bare) = (operations.len(), operations.len() - keyed);
+        let all = operations.len();
+        let bare = operations.len() - keyed;
         return Err(ExportError::Keys(format!(
             "{bare} of {all} have no key; EDN cannot represent a mix of operations with and without keys",
             bare = grouped(bare),

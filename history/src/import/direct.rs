@@ -28,7 +28,12 @@ pub(super) fn scan<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Op
         rest: text.strip_prefix(b"{")?,
         is_json,
     };
-    let (mut client, mut ending, mut function, mut index, mut time, mut steps) = (None, None, None, None, None, None);
+    let mut client = None;
+    let mut ending = None;
+    let mut function = None;
+    let mut index = None;
+    let mut time = None;
+    let mut steps = None;
     value.clear();
     while scanner.peek()? != b'}' {
         let is_repeated = match scanner.name()? {
@@ -71,7 +76,8 @@ const IN_NAME: u8 = 1;
 const ENDS_TOKEN: u8 = 2;
 
 static CLASSES: [u8; 256] = {
-    let (mut classes, mut byte) = ([OTHER; 256], 0);
+    let mut classes = [OTHER; 256];
+    let mut byte = 0;
     while byte < 128_u8 {
         classes[byte as usize] = match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'?' => IN_NAME,
@@ -170,9 +176,13 @@ impl<'a> Scanner<'a> {
     #[inline(always)]
     fn value(&mut self, out: &mut Vec<u8>) -> Option<StepNames> {
         // The innermost open list: the offset of its header, and its length so far.
-        let (mut header, mut length) = (0, 0);
-        let (mut outer, mut depth) = ([(0, 0); DEPTH_MAX], 0);
-        let (mut names, mut steps, mut step_name) = (StepNames::default(), 0, None);
+        let mut header = 0;
+        let mut length = 0;
+        let mut outer = [(0, 0); DEPTH_MAX];
+        let mut depth = 0;
+        let mut names = StepNames::default();
+        let mut steps = 0;
+        let mut step_name = None;
         loop {
             // Most of a long history is lists of small numbers.
             while depth > 0
@@ -192,7 +202,9 @@ impl<'a> Scanner<'a> {
                 match first {
                     b'[' => {
                         *outer.get_mut(depth)? = (header, length);
-                        (header, length, depth) = (packed::open_list(out), 0, depth + 1);
+                        header = packed::open_list(out);
+                        length = 0;
+                        depth += 1;
                         continue;
                     }
                     b']' => {
@@ -201,7 +213,8 @@ impl<'a> Scanner<'a> {
                         {
                             // The general reader completes a short step such as `[:r :x]`.
                             (length == 3).then_some(())?;
-                            (names, steps) = (names.with(name?), steps + 1);
+                            names = names.with(name?);
+                            steps += 1;
                         }
                         names = if depth == 1 && steps != length {
                             StepNames::default()
@@ -269,7 +282,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_value_is_packed_as_the_general_reader_reads_it(value in values()) {
-            let (text, mut bytes) = (format!("{{:process 0 :type :ok :f :txn :value {value}}}"), Vec::new());
+            let text = format!("{{:process 0 :type :ok :f :txn :value {value}}}");
+            let mut bytes = Vec::new();
             if let Some((_, length)) = scan(text.as_bytes(), false, &mut bytes) {
                 let expected = edn::Reader::new(value.as_bytes()).next_form().expect("EDN");
                 prop_assert_eq!((Some(packed::take(&mut Cursor::new(&bytes))), length), (expected, text.len()));

@@ -237,7 +237,8 @@ impl<R: BufRead> Reader<R> {
             && let Some((row, length)) = plain::row(self.source.fill_buf()?, self.is_json, &mut self.stack)
         {
             self.source.consume(length);
-            (self.at.column, self.row_line) = (at.column + length, at.line);
+            self.at.column = at.column + length;
+            self.row_line = at.line;
             return Ok(Some((at, row)));
         }
         match (self.peek()?, self.around) {
@@ -298,7 +299,8 @@ impl<R: BufRead> Reader<R> {
             offset += length;
             self.at.column += length;
             if *byte == b'\n' {
-                (self.at.line, self.at.column) = (self.at.line + 1, 1);
+                self.at.line += 1;
+                self.at.column = 1;
             }
         }
         self.source.consume(offset);

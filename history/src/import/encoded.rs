@@ -38,7 +38,8 @@ pub struct EventPositions(Arc<Vec<u8>>);
 impl EventPositions {
     /// Returns the sequence number and the position of each event, in order. It is empty if events have no rows.
     pub fn iter(&self) -> impl Iterator<Item = (Seq, Position)> {
-        let (mut cursor, mut line) = (bytes::Cursor::new(&self.0), 0_usize);
+        let mut cursor = bytes::Cursor::new(&self.0);
+        let mut line = 0_usize;
         (0..).map_while(move |seq| {
             (cursor.left() > 0).then(|| {
                 line = line.wrapping_add_signed(cursor.signed() as isize);

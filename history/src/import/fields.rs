@@ -264,7 +264,8 @@ impl FieldTable {
             Some(parent) => (format!("{}.{name}", parent.path), parent.inner_scope()),
             None => (name.to_owned(), Scope::Row),
         };
-        let (stated, meaning) = (mapping.role(&path), meaning_of(name));
+        let stated = mapping.role(&path);
+        let meaning = meaning_of(name);
         let in_jepsen = Role::in_jepsen(name).filter(|_| parent.is_none());
         let inferred = meaning.and_then(|meaning| match (scope, meaning.role) {
             (Scope::Input, Role::Value) => Some(Role::Input),
@@ -303,7 +304,8 @@ impl FieldTable {
 
     /// Replaces the objects that group fields, as opposed to being values, with the fields in them.
     fn flatten(&mut self, row: &mut Vec<(FieldId, Edn)>, options: &ReadOptions) {
-        let (mut inner_roles, mut wrappers) = (Vec::new(), Vec::new());
+        let mut inner_roles = Vec::new();
+        let mut wrappers = Vec::new();
         for (id, value) in row.iter() {
             let (Edn::Map(pairs), scope @ (Scope::Input | Scope::Output)) = (value, self[*id].inner_scope()) else {
                 continue;
@@ -450,7 +452,8 @@ impl FieldTable {
             (_, None) if field.is_jepsen => {}
             (Role::Start, None) if is_function(&value) => return self.assign_slot(cells, (id, Role::Function), value),
             (Role::End, None) if known_word(&value).is_some() => {
-                let (field, source) = (id, Source::Outcome);
+                let field = id;
+                let source = Source::Outcome;
                 cells.signals.push(Signal {
                     field,
                     source,

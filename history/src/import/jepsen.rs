@@ -34,7 +34,8 @@ pub enum RowsError {
 
 /// Reads all rows of a file.
 pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
-    let (options, mut rows) = (ReadOptions::default(), Vec::new());
+    let options = ReadOptions::default();
+    let mut rows = Vec::new();
     let mut parser = RowParser::new(&options);
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));

@@ -44,7 +44,8 @@ struct Fields<'a> {
 impl<'a> Fields<'a> {
     fn of(line: &'a str) -> Option<Self> {
         let mut words = words(line);
-        let (mut process, mut kind) = (words.next()?.1, words.next()?.1);
+        let mut process = words.next()?.1;
+        let mut kind = words.next()?.1;
         for (at, function) in words {
             let three = (std::mem::replace(&mut process, kind), kind);
             kind = function;

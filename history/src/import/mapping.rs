@@ -118,7 +118,8 @@ impl Mapping {
         let section = Section::ALL.into_iter().find(|section| section.name() == table);
         let unknown = || MappingError::Table(UnknownName::new("table", table, Section::ALL.map(Section::name)));
         let section = section.ok_or_else(unknown)?;
-        let (name, choices) = (name.to_owned(), section.choices());
+        let name = name.to_owned();
+        let choices = section.choices();
         if meaning == UNDECIDED || meaning.is_empty() {
             let choices = match section {
                 Section::Functions => "the name of a function".to_owned(),

@@ -352,7 +352,9 @@ mod tests {
             .expect("importers pair")
             .iter()
             .map(|operation| {
-                let (function, input, output) = (&operation.function, &operation.input, &operation.output);
+                let function = &operation.function;
+                let input = &operation.input;
+                let output = &operation.output;
                 format!("{function} {input} {:?} {output}", operation.ending)
             })
             .collect()

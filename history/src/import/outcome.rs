@@ -470,7 +470,8 @@ impl OutcomeTable {
             let Some(signal) = case.decisive.map(|index| &case.signals[index]) else {
                 continue;
             };
-            let (mut name, meaning) = (signal.entry_name(fields), case.meaning().name());
+            let mut name = signal.entry_name(fields);
+            let meaning = case.meaning().name();
             let differs = |other: &Case| {
                 let is_same_word = |index: usize| other.signals[index].entry_name(fields) == name;
                 other.combined.is_none()

@@ -182,7 +182,8 @@ impl<'a> RowParser<'a> {
             (None, Some(row_type)) => {
                 self.part(&mut row, &function, row_type, &mut cells)?;
                 let moment = cells.time.or(cells.start).or(cells.end);
-                (row.function, row.time_ns) = (function.name, moment.map(|moment| moment.ns));
+                row.function = function.name;
+                row.time_ns = moment.map(|moment| moment.ns);
                 ParsedRow {
                     rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
                     is_final: cells.is_final,
@@ -337,7 +338,8 @@ impl<'a> RowParser<'a> {
         cells: &mut Cells,
     ) -> Result<ParsedRow, RowError> {
         let at = begin.at;
-        (begin.function, begin.time_ns) = (function.name.clone(), Some(start.ns));
+        begin.function = function.name.clone();
+        begin.time_ns = Some(start.ns);
         let mut end = begin.clone();
         let finish = cells.end.filter(|end| !end.is_unset_end(start));
         let meaning = self.outcome(&mut end, &function, cells, finish.is_some());
@@ -395,7 +397,8 @@ impl<'a> RowParser<'a> {
             return Ok(false);
         }
 
-        let (is_write, is_for_model) = (is_write(function.usual), self.options.is_for_model);
+        let is_write = is_write(function.usual);
+        let is_for_model = self.options.is_for_model;
         let recorded = is_for_model.then(|| self.recorded_output(function, cells)).flatten();
         let has_one_value = is_for_model && recorded.is_none() && cells.get(Role::Input).is_none();
         let returned = match recorded {
@@ -567,7 +570,8 @@ impl<'a> RowParser<'a> {
             _ if self.options.is_for_model => return,
             ("read" | "get", _) => {}
             ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
-                let (source, word) = (Source::Outcome, word.clone());
+                let source = Source::Outcome;
+                let word = word.clone();
                 return cells.signals.push(Signal { field, source, word });
             }
             ("add", Some((_, Edn::Int(sum)))) if *sum != 0 => {
@@ -589,7 +593,8 @@ impl<'a> RowParser<'a> {
                     .is_some()
             };
             if is_phrase() || is_stated() {
-                let (source, word) = (Source::Error, word.clone());
+                let source = Source::Error;
+                let word = word.clone();
                 cells.signals.push(Signal { field, source, word });
             }
         }

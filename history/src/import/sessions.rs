@@ -252,7 +252,8 @@ fn plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
     };
     let mut rest = arguments;
     let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| integer(&mut rest, end));
-    let (key, value) = (Edn::Int(key?), Some(value?));
+    let key = Edn::Int(key?);
+    let value = Some(value?);
     (rest.is_empty()).then_some((ParsedStep { writes, key, value }, u32::try_from(session?).ok()?, id?))
 }
 

@@ -128,7 +128,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             return;
         };
         let active = &self.running[index];
-        let (nodes, started) = (active.nodes.clone(), active.started);
+        let nodes = active.nodes.clone();
+        let started = active.started;
         let can_fail_over = matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Isolate)
             && matches!(active.effect, Effect::Proved(_))
             && nodes.len() == 1
@@ -143,7 +144,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             return;
         }
         let is_in_time = self.pause_schedule(within, has_failed_over).await;
-        let (took, nodes) = (self.now().saturating_sub(started).as_secs_f64(), list(&nodes));
+        let took = self.now().saturating_sub(started).as_secs_f64();
+        let nodes = list(&nodes);
         let Some(timing) = self.timing.as_mut().filter(|_| !self.stop.load(Ordering::Relaxed)) else {
             return;
         };
@@ -164,7 +166,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Stops the schedule's clock until `is_done` or the end of the run. Returns false after a timeout.
     async fn pause_schedule(&mut self, within: Duration, is_done: impl Fn() -> bool) -> bool {
-        let (began, mut waited) = (self.now(), Duration::ZERO);
+        let began = self.now();
+        let mut waited = Duration::ZERO;
         while !is_done() && !self.stop.load(Ordering::Relaxed) {
             if waited >= within {
                 self.extend(waited);

@@ -142,7 +142,8 @@ impl Canvas {
 
     fn finish(self, height: f64, label: &str, style: &str, ground: &str) -> String {
         let [width, height] = [self.width, height].map(number);
-        let (name, body) = (&self.name, &self.body);
+        let name = &self.name;
+        let body = &self.body;
         let label = escape(label);
         format!(
             "<svg class=\"drawing\" id=\"{name}\" xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \

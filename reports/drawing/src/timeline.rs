@@ -341,7 +341,8 @@ impl<'a> Drawing<'a> {
     }
 
     fn bands<'f>(&self, faults: &'f [FaultSummary]) -> Vec<FaultBand<'f>> {
-        let (from, to) = (self.axis.first_ns(), self.axis.last_ns());
+        let from = self.axis.first_ns();
+        let to = self.axis.last_ns();
         // Operations without times cannot be related to a fault with a time.
         let active = faults.iter().filter(|fault| {
             is_time(fault.start_ns) == is_time(from)
@@ -364,7 +365,8 @@ impl<'a> Drawing<'a> {
                 Some(stop) if stop <= to => self.axis.x(stop),
                 _ => self.layout.end,
             };
-            let (name, start) = (words::fault(fault), words::moment(fault.start_ns));
+            let name = words::fault(fault);
+            let start = words::moment(fault.start_ns);
             let when = match fault.stop_ns {
                 Some(stop) => format!("from {start} to {}", words::moment(stop)),
                 None => format!("since {start}"),
@@ -397,10 +399,8 @@ impl<'a> Drawing<'a> {
         for band in bands {
             let y = 4.0 + ROW * band.row as f64;
             let class = format!("band {}", band.fault.kind.group());
-            let (at, size) = (
-                [band.left, y + ROW - 3.0],
-                [band.right - band.left, bottom - y - ROW + 3.0],
-            );
+            let at = [band.left, y + ROW - 3.0];
+            let size = [band.right - band.left, bottom - y - ROW + 3.0];
             self.canvas.titled(&band.tooltip, |canvas| {
                 canvas.rect(&class, at, size, 0.0);
                 if !band.fault.effective {
@@ -414,7 +414,8 @@ impl<'a> Drawing<'a> {
 
     /// Returns the leader at the start, and all later ones.
     fn changes(&self, leaders: &[LeaderSpan]) -> Vec<LeaderChange> {
-        let (from, to) = (self.axis.first_ns(), self.axis.last_ns());
+        let from = self.axis.first_ns();
+        let to = self.axis.last_ns();
         let mut rows = Rows::default();
         let mut changes = Vec::new();
         let has_terms = self.finding.operations.iter().any(|operation| operation.term.is_some());
@@ -497,7 +498,8 @@ impl<'a> Drawing<'a> {
             if segment.gap {
                 // With many gaps, each is narrow.
                 let inset = ((segment.right - segment.left) / 8.0).min(4.0);
-                let (left, right) = (segment.left + inset, segment.right - inset);
+                let left = segment.left + inset;
+                let right = segment.right - inset;
                 let length = words::length(segment.from_ns, segment.to_ns);
                 let text = format!("⋯ {length} ⋯");
                 let middle = (left + right) / 2.0;
@@ -522,7 +524,8 @@ impl<'a> Drawing<'a> {
                 let is_last = segment.to_ns == self.axis.last_ns() || !self.axis.is_to_scale();
                 let free_to = if is_last { text_end } else { segment.right + 4.0 };
                 for ns in self.ticks(&segment) {
-                    let (x, text) = (self.axis.x(ns), words::moment(ns));
+                    let x = self.axis.x(ns);
+                    let text = words::moment(ns);
                     self.canvas.line("axis", [x, bottom], [x, bottom + 5.0]);
                     let half = text_width(&text, 11.0, false) / 2.0;
                     let middle = x.max(half);

@@ -35,14 +35,16 @@ pub(super) struct Chart {
 impl Chart {
     /// Draws the frame for rows with these names.
     pub fn new(name: &str, width: f64, (from, to): (u64, u64), report: &Report, names: &[String]) -> Self {
-        let (to, right) = (to.max(from.saturating_add(1)), width - 8.0);
+        let to = to.max(from.saturating_add(1));
+        let right = width - 8.0;
         let scale = LinearAxis::new(from, to, LEFT, right);
         let x = |ns: u64| scale.x(ns.clamp(from, to));
         let mut canvas = Canvas::new(name, width);
 
         let faults = report.faults.iter().filter(|fault| fault.effective);
         let faults = faults.filter(|fault| fault.start_ns <= to && fault.stop_ns.is_none_or(|stop| stop >= from));
-        let (mut rows, mut bands) = (Rows::default(), Vec::new());
+        let mut rows = Rows::default();
+        let mut bands = Vec::new();
         for fault in faults.take(FAULTS_MAX) {
             let text = words::clip(&words::fault(fault), 40);
             let text_x = x(fault.start_ns).min(right - text_width(&text, 12.0, true));
@@ -59,7 +61,8 @@ impl Chart {
         let top = leaders_top + if leaders.is_empty() { 0.0 } else { ROW };
         let bottom = top + ROW * names.len() as f64;
         for (fault, y) in bands {
-            let (left, end) = (x(fault.start_ns), x(fault.stop_ns.unwrap_or(to).max(fault.start_ns)));
+            let left = x(fault.start_ns);
+            let end = x(fault.stop_ns.unwrap_or(to).max(fault.start_ns));
             let class = format!("band {}", fault.kind.group());
             canvas.rect(&class, [left, y], [(end - left).max(1.0), bottom - y], 0.0);
         }
@@ -67,7 +70,8 @@ impl Chart {
             canvas.text("quiet", [4.0, leaders_top + 17.0], "leader");
         }
         for span in leaders {
-            let (left, end) = (x(span.start_ns), x(span.end_ns.max(span.start_ns)));
+            let left = x(span.start_ns);
+            let end = x(span.end_ns.max(span.start_ns));
             canvas.rect("f-span", [left, leaders_top + 4.0], [end - left, 18.0], 3.0);
             if end - left > 22.0 {
                 canvas.text(
@@ -123,7 +127,8 @@ impl Chart {
 
     /// Marks a period in red across all rows, explains it below the axis, and returns the picture.
     pub fn finish(mut self, (from, to): (u64, u64), what: &str) -> String {
-        let (left, right) = (self.x(from), self.x(to.max(from)));
+        let left = self.x(from);
+        let right = self.x(to.max(from));
         let size = [right - left, self.bottom - self.top];
         self.canvas.rect("f-overlap", [left, self.top], size, 0.0);
         self.canvas.line("f-mark", [left, self.top], [left, self.bottom]);

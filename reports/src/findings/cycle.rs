@@ -51,7 +51,8 @@ pub(super) fn label(edge: &Dependency) -> String {
 pub(super) fn draw(name: &str, finding: &Finding, edges: &[(&DrawnOperation, Dependency)]) -> Option<Figure> {
     let (_, closing) = edges.last().filter(|_| edges.len() <= EDGES_MAX)?;
     let mut canvas = Canvas::new(name, NARROW);
-    let (mut y, mut incoming) = (2.0, closing);
+    let mut y = 2.0;
+    let mut incoming = closing;
     for (index, (operation, edge)) in edges.iter().enumerate() {
         y += transaction(&mut canvas, y, operation, [incoming, edge]);
         let class = if edge.key.is_some() { "f-edge" } else { "f-edge order" };
@@ -60,14 +61,17 @@ pub(super) fn draw(name: &str, finding: &Finding, edges: &[(&DrawnOperation, Dep
                 canvas.line(class, [DOWN, y], [DOWN, y + ARROW - 8.0]);
                 canvas.path("f-head", &format!("M{DOWN} {}l-5 -9h10Z", number(y + ARROW - 1.0)));
             } else {
-                let (right, low, high) = (LEFT + BOX, y + ARROW - 6.0, 2.0 + TITLE / 2.0);
+                let right = LEFT + BOX;
+                let low = y + ARROW - 6.0;
+                let high = 2.0 + TITLE / 2.0;
                 let way = [[DOWN, y], [DOWN, low], [UP, low], [UP, high], [right + 8.0, high]];
                 canvas.polyline(class, way);
                 canvas.path("f-head", &format!("M{} {high}l9 -5v10Z", right + 1.0));
             }
             canvas.text("name", [DOWN + 12.0, y + 22.0], &words::clip(&label(edge), 38));
         });
-        (y, incoming) = (y + ARROW, edge);
+        y += ARROW;
+        incoming = edge;
     }
     Some(Figure {
         html: canvas.inline(y, &words::clip(super::prose::lead(finding), 1_000)),

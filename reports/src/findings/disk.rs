@@ -58,7 +58,9 @@ impl FileOperationRow {
         text: impl Into<String>,
         note: impl Into<String>,
     ) -> Self {
-        let (file, text, note) = (file.into(), text.into(), note.into());
+        let file = file.into();
+        let text = text.into();
+        let note = note.into();
         Self { mark, file, text, note }
     }
 }

@@ -131,7 +131,8 @@ pub(super) fn legend(finding: &Finding) -> String {
 
 /// Says how the finding was detected or reduced.
 pub(super) fn footnote(finding: &Finding) -> String {
-    let (from, to) = (finding.minimised.from, finding.minimised.to);
+    let from = finding.minimised.from;
+    let to = finding.minimised.to;
     let detected = format!("Detected at {}", words::moment(finding.time_ns));
     match finding.class {
         // Its context says how it was reduced.

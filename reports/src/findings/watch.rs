@@ -79,9 +79,11 @@ fn responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<Row<'_>>)> {
     let number = |value: &Value, name| value.get(name).and_then(Value::as_int).unwrap_or(0);
     let requests = stream.input.get("watches")?.as_elements()?;
     let mut start = number(requests.get(usize::try_from(id).ok()?.checked_sub(1)?)?, "revision");
-    let (mut rows, mut is_open) = (Vec::new(), false);
+    let mut rows = Vec::new();
+    let mut is_open = false;
     for response in stream.output.get("responses")?.as_elements()? {
-        let (watch, revision) = (number(response, "watch"), number(response, "revision"));
+        let watch = number(response, "watch");
+        let revision = number(response, "revision");
         if watch != id && !(watch == ALL && is_open) {
             continue;
         }
@@ -185,7 +187,8 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
         Ok(index) => at(index as f64),
         Err(index) => at(index as f64 - 0.5),
     };
-    let (right, bottom) = (at(columns.len() as f64 - 0.5), HEAD + ROW * rows.len() as f64);
+    let right = at(columns.len() as f64 - 0.5);
+    let bottom = HEAD + ROW * rows.len() as f64;
     canvas.text("name", [4.0, HEAD - 10.0], "revision");
     canvas.line("axis", [LEFT, HEAD - 4.0], [right, HEAD - 4.0]);
     canvas.text("quiet middle", [x(start), 13.0], "start");

@@ -169,7 +169,8 @@ impl<'a> RunData<'a> {
             .operations
             .iter()
             .map(|one| one.completed_ns.unwrap_or(one.invoked_ns));
-        let (start_ns, end_ns) = (self.operations.first().map_or(0, |one| one.invoked_ns), ends.max());
+        let start_ns = self.operations.first().map_or(0, |one| one.invoked_ns);
+        let end_ns = ends.max();
         for (finding, recorded) in findings.iter_mut().zip(&self.report.findings) {
             // Every line of a node's first start and of its shutdown is rare, and lines after a violation are no cause.
             let end_ns = finding
@@ -194,7 +195,8 @@ fn origin(dir: &Path) -> Option<String> {
 
 /// Returns a range with a margin around these times.
 fn around(times_ns: impl Iterator<Item = u64> + Clone) -> (u64, u64) {
-    let (first, last) = (times_ns.clone().min().unwrap_or(0), times_ns.max().unwrap_or(0));
+    let first = times_ns.clone().min().unwrap_or(0);
+    let last = times_ns.max().unwrap_or(0);
     let margin = ((last - first) / 5).max(MARGIN_NS);
     (first.saturating_sub(margin), last.saturating_add(margin))
 }

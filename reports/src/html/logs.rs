@@ -89,7 +89,8 @@ impl Logs {
         let faults_ns = SortedTimes::new(faults_ns.chain([0]));
         let findings_ns = SortedTimes::new(findings_ns.iter().copied());
         let mut kinds = BTreeMap::new();
-        let (mut kept, mut bytes) = (BinaryHeap::new(), 0);
+        let mut kept = BinaryHeap::new();
+        let mut bytes = 0;
         let names: BTreeSet<&String> = report.files.iter().collect();
         for (node, reader) in names.into_iter().filter_map(|name| open(dir, name)) {
             for (number, line) in (0..).zip(lines(node, reader)) {
@@ -130,7 +131,8 @@ impl Logs {
             return None;
         }
         let index = *kinds.entry(kind).or_insert_with_key(|kind| {
-            let (index, kind) = (self.seconds.len(), kind.to_lowercase());
+            let index = self.seconds.len();
+            let kind = kind.to_lowercase();
             self.seconds.push(BTreeSet::new());
             if NEW_LEADER.iter().any(|phrase| kind.contains(phrase)) {
                 self.announcements.insert(index);

@@ -108,7 +108,8 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
     let mut previous = (0, 0);
     let rows = shown.iter().zip(&accesses).map(|(index, accesses)| {
         let one = &run.operations[*index];
-        let (seq, start) = (one.invoked.0, clock.micros(one.invoked_ns));
+        let seq = one.invoked.0;
+        let start = clock.micros(one.invoked_ns);
         let (seq_before, start_before) = std::mem::replace(&mut previous, (seq, start));
         let label = annotations[*index]
             .label
@@ -168,7 +169,8 @@ struct Clock {
 impl Clock {
     fn of(run: &RunData<'_>) -> Self {
         let is_timed = run.events.first().is_none_or(|event| is_time(event.time_ns()));
-        let (report, events) = (run.report, run.events.iter().map(Event::time_ns));
+        let report = run.report;
+        let events = run.events.iter().map(Event::time_ns);
         let times = events.chain(run.logs.lines.last().map(|line| line.time_ns));
         let times = times.chain(report.findings.iter().map(|finding| finding.time_ns));
         let times = times
@@ -347,7 +349,8 @@ fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>
         let omitted = line
             .number
             .saturating_sub(expected.insert(line.node, line.number + 1).unwrap_or(0));
-        let (text, raw) = (clean(&readable.text, DETAIL_CHARS_MAX), words::visible(&line.text));
+        let text = clean(&readable.text, DETAIL_CHARS_MAX);
+        let raw = words::visible(&line.text);
         let raw = (raw != text).then_some(raw);
         (
             (

@@ -104,7 +104,8 @@ fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
 
 /// Returns the facts in the banner.
 fn facts(run: &RunData<'_>) -> Vec<TemplateValue> {
-    let (report, summary) = (run.report, &run.report.run);
+    let report = run.report;
+    let summary = &run.report.run;
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let joined = |parts: &[Option<String>]| Some(parts.iter().flatten().cloned().collect::<Vec<_>>().join(" · "));
     // Clients that did nothing are not counted, nor are the new numbers that clients get.
@@ -240,7 +241,8 @@ fn finding(run: &RunData<'_>, number: usize, finding: &FindingContext) -> Templa
 
 /// Returns sentences about what the timeline lacks.
 fn notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
-    let (report, logs) = (run.report, &run.logs);
+    let report = run.report;
+    let logs = &run.logs;
     let all = operation_count(report);
     let operations = match &run.inconsistency {
         Some(error) => Some(format!(
@@ -252,7 +254,8 @@ fn notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
                 .to_owned(),
         ),
         None => ((shown as u64) < all).then(|| {
-            let (shown, all) = (words::grouped(shown as u64), words::plural(all, "operation"));
+            let shown = words::grouped(shown as u64);
+            let all = words::plural(all, "operation");
             format!("The timeline shows {shown} of {all}.")
         }),
     };

@@ -140,7 +140,8 @@ pub fn list(runs_dir: &Path) -> Vec<Entry> {
             let Some((metadata, is_campaign)) = result else {
                 continue;
             };
-            let (path, finished) = (format!("{group}/{name}"), (metadata.mtime(), metadata.mtime_nsec()));
+            let path = format!("{group}/{name}");
+            let finished = (metadata.mtime(), metadata.mtime_nsec());
             let known = cached.remove(&path).filter(|entry| entry.finished == finished);
             entries.extend(known.or_else(|| Entry::load(&dir, path, is_campaign, finished)));
         }

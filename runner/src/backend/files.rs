@@ -76,7 +76,8 @@ impl PendingDigests {
         reason = "the run may have no runtime, and nothing in it depends on this"
     )]
     fn begin(mut manifest: Manifest, system: Option<&Path>, path: PathBuf) -> Self {
-        let (system, file) = (system.map(Path::to_owned), path.clone());
+        let system = system.map(Path::to_owned);
+        let file = path.clone();
         let take = move || {
             let own = own_executable();
             // A program can be executable and not readable; then it has no digest.

@@ -46,7 +46,8 @@ impl MaelstromSettings {
     /// # Errors
     /// Returns an error if the program does not exist, or if a setting is invalid.
     pub fn test(&self, print: Printer) -> anyhow::Result<Test> {
-        let (kind, cluster) = (self.workload, self.cluster(print)?);
+        let kind = self.workload;
+        let cluster = self.cluster(print)?;
         ensure!(cluster.nodes.iter().all_unique(), "--nodes names a node twice");
         let nodes = u16::try_from(cluster.nodes.len()).context("--nodes names too many nodes")?;
         let mut models = self.consistency_models.iter().copied().unique().collect_vec();
@@ -64,7 +65,8 @@ impl MaelstromSettings {
         if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {
             workload.set_recovery_time(self.recovery_time);
         }
-        let (mut registry, specification) = (Registry::default(), kind.specification());
+        let mut registry = Registry::default();
+        let specification = kind.specification();
         registry.add_workload(workload);
         let config = RunConfig {
             runs_dir: self.runs_dir.clone(),
@@ -167,7 +169,9 @@ impl Driver for Config {
 
 /// Does everything between the start and the end of the cluster. Also returns the properties of its network.
 async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Measurements) {
-    let (recorder, stop, mut seen) = (run.recorder, run.stop, Observations::default());
+    let recorder = run.recorder;
+    let stop = run.stop;
+    let mut seen = Observations::default();
     let not_started = |error: String| format!("the nodes could not be started: {error}");
     run.progress.stage(Stage::Start);
     let world = match Cluster::start(
@@ -235,10 +239,8 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
         harness_status("left-out", "Node output that was not a valid message", Ok(ignored)),
     ];
     if statistics.partitions > 0 {
-        let (partitions, dropped) = (
-            plural(statistics.partitions, "partition"),
-            plural(statistics.dropped, "message"),
-        );
+        let partitions = plural(statistics.partitions, "partition");
+        let dropped = plural(statistics.dropped, "message");
         let detail = format!("{partitions} dropped {dropped}");
         properties.push(BuiltIn::Partitions.property(Assessment::counted(statistics.dropped, detail)));
     }
@@ -322,7 +324,8 @@ impl Check for Availability {
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
-        let (total, operations) = (history.operations().len(), history.operations().iter());
+        let total = history.operations().len();
+        let operations = history.operations().iter();
         let ok = operations.filter(|operation| operation.ending == Ending::Ok).count();
         let all = plural(total as u64, "operation");
         let detail = format!(

@@ -15,22 +15,22 @@ impl RunConfig {
     /// Returns an error if none of the requested faults fits the cluster, and `needs_coverage` is true.
     #[doc(hidden)]
     pub fn preflight(&self, test: &Test, needs_coverage: bool) -> anyhow::Result<Vec<String>> {
-        let (spec, mut warnings) = (&test.spec, Vec::new());
+        let spec = &test.spec;
+        let mut warnings = Vec::new();
         let total = spec.cluster.nodes;
         if let Some(nodes) = self.nodes.filter(|nodes| *nodes < total) {
             warnings.push(format!(
                 "--nodes counts the nodes of all roles, and {nodes} leaves none for the main role; using --nodes {total}"
             ));
         }
-        let (requests, applicable) = (
-            &spec.requested.faults,
-            crate::config::nemesis::schedule::plan(spec).applicable(),
-        );
+        let requests = &spec.requested.faults;
+        let applicable = crate::config::nemesis::schedule::plan(spec).applicable();
         let unfit = requests.iter();
         let unfit = unfit.filter(|request| !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable));
         let unfit: Vec<&str> = unfit.map(|request| request.name.as_str()).collect();
         if !unfit.is_empty() && !self.allow_untested.contains(&Gap::Faults) {
-            let (names, nodes) = (listed(&unfit), counted(total.into(), "node"));
+            let names = listed(&unfit);
+            let nodes = counted(total.into(), "node");
             let problem = format!("{names} cannot be injected into a cluster of {nodes}; raise --nodes");
             let has_others = unfit.len() < requests.len() || !spec.nemesis.triggers.is_empty();
             anyhow::ensure!(has_others || !needs_coverage, problem);

@@ -40,7 +40,8 @@ pub(crate) async fn run_test(
     progress: &dyn Progress,
     interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf), RunError> {
-    let (spec, driver) = (&test.spec, test.backend.driver());
+    let spec = &test.spec;
+    let driver = test.backend.driver();
     let (dir, schedule, digests) = files::begin(test)?;
     let env = ToolEnv::new(spec.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), spec.total_clients())
@@ -52,9 +53,11 @@ pub(crate) async fn run_test(
     let logs = harness.enter("the run", || {
         LogCapture::start(dir.path(), move || history_clock.elapsed())
     });
-    let (stop, interrupted) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
+    let stop = Arc::<AtomicBool>::default();
+    let interrupted = Arc::<AtomicBool>::default();
     ToolRuntime::spawn({
-        let (stop, interrupted) = (stop.clone(), interrupted.clone());
+        let stop = stop.clone();
+        let interrupted = interrupted.clone();
         async move {
             interrupt.await;
             interrupted.store(true, Ordering::SeqCst);
@@ -164,9 +167,13 @@ pub(crate) async fn within<T>(time: Duration, future: impl Future<Output = T>) -
 /// Awaits `running` while the history is written and the display refreshed. Also returns the longest time for which
 /// the machine did not let this task run.
 async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (T, Duration) {
-    let (recorder, progress, clock) = (run.recorder, run.progress, run.env.clock());
-    let (harness, mut periodic) = (Harness::current(), check_early(run));
-    let (mut running, mut stall_max) = (std::pin::pin!(running), Duration::ZERO);
+    let recorder = run.recorder;
+    let progress = run.progress;
+    let clock = run.env.clock();
+    let harness = Harness::current();
+    let mut periodic = check_early(run);
+    let mut running = std::pin::pin!(running);
+    let mut stall_max = Duration::ZERO;
     let end_workload = || run.ends_workload.store(true, Ordering::SeqCst);
     loop {
         let before = clock.monotonic();

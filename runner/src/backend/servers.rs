@@ -87,7 +87,8 @@ impl Servers {
         match set_up.await {
             Ok(()) => {
                 run.announce_setup();
-                let (spec, env) = (run.refined_spec(), run.env.clone());
+                let spec = run.refined_spec();
+                let env = run.env.clone();
                 let world = ServerWorld {
                     spec: &spec,
                     env,
@@ -107,8 +108,10 @@ impl Servers {
 impl Driver for Servers {
     fn traits(&self) -> SystemTraits {
         let mut traits = SystemTraits::new(self.urls.iter().join(", "));
-        (traits.leadership, traits.disk) = (Leadership::Ignored, DiskModel::Unknown);
-        let (api, options) = (self.api, Options::default());
+        traits.leadership = Leadership::Ignored;
+        traits.disk = DiskModel::Unknown;
+        let api = self.api;
+        let options = Options::default();
         traits.use_client(ClientChoice { api, options });
         traits
     }
@@ -143,7 +146,8 @@ impl Driver for Servers {
         defaults.op_timeout *= capabilities.system.slowdown;
         defaults.use_load_of(self.api);
         defaults.nodes = u16::try_from(self.urls.len()).context("there are too many URLs")?;
-        (defaults.nemesis, defaults.workload_chooses_faults) = ("none", false);
+        defaults.nemesis = "none";
+        defaults.workload_chooses_faults = false;
         let missing = &mut capabilities.missing_features;
         missing.insert(Feature::Triggers, NO_FAULTS.to_owned());
         missing.insert(

@@ -359,7 +359,8 @@ fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
     }
     for entry in fs::read_dir(from).map_err(io_error(from))? {
         let entry = entry.map_err(io_error(from))?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         let kind = entry.file_type().map_err(io_error(&source))?;
         if kind.is_dir() {
             copy(&source, &target)?;

@@ -162,7 +162,8 @@ impl<C: Client> Members<C> {
             serializable: true,
             ..pb::RangeRequest::default()
         };
-        let (within, everything) = (self.within, &everything);
+        let within = self.within;
+        let everything = &everything;
         let answers = self.clients.iter_mut().map(|(node, client)| async move {
             connect(client, *node, within).await?;
             let Ok(Response::Range(range)) = client.call(Call::Range(everything.clone()), within).await else {

@@ -185,7 +185,8 @@ fn describe(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
             format!("{when} {} {}", fault_name(fault), fault.nodes.iter().join(" "))
         }
     };
-    let (seconds, from) = (length(span_ns).as_secs_f64(), moment(span_ns.start));
+    let seconds = length(span_ns).as_secs_f64();
+    let from = moment(span_ns.start);
     format!("no write was acknowledged for {seconds:.1} s, beginning at {from} {cause}")
 }
 
@@ -287,7 +288,9 @@ impl AvailabilityCheck<'_> {
     /// the leader that was just elected. A node that was killed is faulty until it is ready again.
     fn periods(&self) -> Vec<Range<u64>> {
         let mut active: BTreeMap<u32, (FaultKind, &[NodeId])> = BTreeMap::new();
-        let (mut down, mut periods, mut since_ns) = (BTreeSet::new(), Vec::new(), Some(0));
+        let mut down = BTreeSet::new();
+        let mut periods = Vec::new();
+        let mut since_ns = Some(0);
         for event in self.events {
             let is_new_fault = match event {
                 Event::Nemesis(event) => match event.action {
@@ -341,7 +344,8 @@ mod tests {
     /// Returns 20 seconds of a history. Each second has a read that succeeds, and a write that succeeds outside `outage`.
     /// Each pause has its seconds and its number of nodes.
     fn history(outage: Range<u64>, pauses: &[(Range<u64>, u16)]) -> Vec<Event> {
-        let (seq, process) = (Seq(0), ProcessId(0));
+        let seq = Seq(0);
+        let process = ProcessId(0);
         let phase = |time_ns, phase| Event::Phase(PhaseEvent { seq, time_ns, phase });
         let mut events = vec![phase(0, Phase::Safety)];
         for second in 0..20 {

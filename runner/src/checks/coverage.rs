@@ -243,7 +243,8 @@ impl CoverageAccount<'_> {
         let is_kill =
             |fault: &&FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
         let kills = self.faults.iter().filter(is_kill).collect_vec();
-        let (disk, kinds) = (self.spec.disk(), &self.spec.nemesis.kinds);
+        let disk = self.spec.disk();
+        let kinds = &self.spec.nemesis.kinds;
         let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
         let mut killed = kills.iter().flat_map(|kill| &kill.nodes);
         let has_empty_disks = killed.all(|node| self.measured.nodes_without_files.contains(node));

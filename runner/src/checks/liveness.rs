@@ -126,7 +126,8 @@ pub(crate) fn make_inconclusive(property: &mut Property, explanation: &str, flag
 
 /// Describes a node that was restarted, and whose first start had already taken longer than `bound`.
 fn slow_start(events: &[Event], bound: Duration) -> Option<String> {
-    let (mut started_ns, mut first_starts) = (BTreeMap::new(), BTreeMap::new());
+    let mut started_ns = BTreeMap::new();
+    let mut first_starts = BTreeMap::new();
     events.iter().find_map(|event| {
         let Event::Node(event) = event else { return None };
         match (event.state, event.incarnation == Incarnation(0)) {
@@ -181,7 +182,8 @@ mod tests {
             })
         });
         let phases = [(15, Phase::Liveness), (25, Phase::FinalReads)].map(|(second, phase)| {
-            let (seq, time_ns) = (Seq(0), second * SECOND);
+            let seq = Seq(0);
+            let time_ns = second * SECOND;
             Event::Phase(PhaseEvent { seq, time_ns, phase })
         });
         recovery(
@@ -197,11 +199,13 @@ mod tests {
     fn a_late_node_fails_unless_the_machine_or_its_first_start_explains_it() {
         use NodeState::{Ready, Started};
         use Outcome::{Fail, Unknown};
-        let (idle, none) = (MachineLoad::default(), Duration::ZERO);
+        let idle = MachineLoad::default();
+        let none = Duration::ZERO;
         let slow = [(0, 0, Started), (12, 0, Ready), (14, 1, Started)];
         let quick = [(0, 0, Started), (1, 0, Ready), (14, 1, Started)];
         let stalled_until = |second: u64| {
-            let (load, stall) = (MachineLoad::default(), Duration::from_secs(4));
+            let load = MachineLoad::default();
+            let stall = Duration::from_secs(4);
             load.add_stall(second * SECOND, stall);
             of_late_node(&load, stall, &[])
         };

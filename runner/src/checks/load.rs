@@ -108,12 +108,11 @@ impl MachineLoad {
 
     /// Returns the mean of a share over the part of a period in which it is known.
     fn mean(&self, span_ns: &Range<u64>, share: impl Fn(&LoadSample) -> Option<f64>) -> Option<f64> {
-        let (mut sum, mut total) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut total = 0.0;
         for sample in &lock(&self.0).samples {
-            let (from, to) = (
-                sample.span_ns.start.max(span_ns.start),
-                sample.span_ns.end.min(span_ns.end),
-            );
+            let from = sample.span_ns.start.max(span_ns.start);
+            let to = sample.span_ns.end.min(span_ns.end);
             if let Some(share) = share(sample).filter(|_| from < to) {
                 sum += share * (to - from) as f64;
                 total += (to - from) as f64;

@@ -80,7 +80,8 @@ impl Observations {
     /// switch separates make no progress and do not converge, however correct they are.
     pub(crate) fn add_harness_errors(&mut self, errors: Vec<String>) {
         if !errors.is_empty() {
-            (self.progress, self.holdings) = (None, None);
+            self.progress = None;
+            self.holdings = None;
         }
         // They are the cause of the errors that the phases have seen.
         self.harness_errors.splice(..0, errors);

@@ -97,7 +97,9 @@ impl HistoryCounts {
 /// Returns the operations on one key with all events that are
 /// not part of operations, and the counts of the whole history.
 pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> Result<(Vec<Event>, HistoryCounts), E> {
-    let (mut kept, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let mut kept = Vec::new();
+    let mut counting = Counting::default();
+    let mut end_ns = 0;
     let mut open: BTreeSet<ProcessId> = BTreeSet::new();
     for event in events {
         let event = event?;
@@ -127,7 +129,8 @@ pub fn check<E>(
     let Some(mut follow) = online::follow(specification).filter(|_| is_followed) else {
         return Ok(StreamingResult::Open);
     };
-    let (mut marks, mut counting) = (Vec::new(), Counting::default());
+    let mut marks = Vec::new();
+    let mut counting = Counting::default();
     let mut end_ns = 0;
     for event in events {
         let event = event?;
@@ -149,11 +152,9 @@ pub fn check<E>(
     }
     let counted_all = HistoryCounts::finish(counting, end_ns);
     let sum = |of: fn(&FunctionCounts) -> u64| counted_all.functions.iter().map(of).sum::<u64>();
-    let (operations, failed, indeterminate) = (
-        sum(FunctionCounts::total),
-        sum(|count| count.fail),
-        sum(|count| count.info),
-    );
+    let operations = sum(FunctionCounts::total);
+    let failed = sum(|count| count.fail);
+    let indeterminate = sum(|count| count.info);
     let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
     let detail = format!(
         "{} on {} ({} observed a value, {} indeterminate, {} failed); checked as a stream because the history \
@@ -189,7 +190,9 @@ pub fn check<E>(
 
 /// Checks a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.
 pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &Options) -> Result<StreamingResult, E> {
-    let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let mut marks = Vec::new();
+    let mut counting = Counting::default();
+    let mut end_ns = 0;
     let mut long = LongHistory::default();
     for event in events {
         let event = event?;
@@ -221,7 +224,9 @@ pub fn check_transactions<E>(
     first: &[Event],
     rest: impl Iterator<Item = Result<Event, E>>,
 ) -> Result<StreamingResult, E> {
-    let (mut marks, mut counting, mut end_ns) = (Vec::new(), Counting::default(), 0);
+    let mut marks = Vec::new();
+    let mut counting = Counting::default();
+    let mut end_ns = 0;
     let first = first.iter().map(|event| Ok(Cow::Borrowed(event)));
     for event in first.chain(rest.map(|event| event.map(Cow::Owned))) {
         let event = event?;

@@ -166,7 +166,8 @@ impl Benchmark {
 
     async fn measure(&self, on_result: &mut dyn FnMut(Comparison)) -> anyhow::Result<()> {
         let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
-        let (mut clusters, mut empty) = (Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut empty = Vec::new();
         for (number, system) in (0..).zip(&self.systems) {
             let dir = RunDir::create(&self.runs_dir, "bench", &stamp, number)?;
             let title = format!("{} {}", system.name(), system.version());
@@ -218,12 +219,14 @@ enum LoadLimit {
 /// Sends requests without a pause, from `outstanding` clients that are spread over the nodes.
 async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: LoadLimit) -> anyhow::Result<Cost> {
     let endpoints = cluster.endpoints();
-    let (numbers, operations) = (Arc::new(AtomicU64::new(0)), Arc::<AtomicU64>::default());
+    let numbers = Arc::new(AtomicU64::new(0));
+    let operations = Arc::<AtomicU64>::default();
     let mut clients = JoinSet::new();
     let connected = Arc::new(tokio::sync::Barrier::new(outstanding as usize + 1));
     for (_, (node, at)) in (0..outstanding).zip(endpoints.iter().cycle()) {
         let mut client = TonicClient::new(*node, &format!("http://{at}"), Arc::clone(&operations))?;
-        let (numbers, connected) = (Arc::clone(&numbers), Arc::clone(&connected));
+        let numbers = Arc::clone(&numbers);
+        let connected = Arc::clone(&connected);
         clients.spawn(async move {
             let is_connected = client.connect(RESPONSE_TIMEOUT).await;
             connected.wait().await;
@@ -250,12 +253,14 @@ async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: 
     }
     connected.wait().await;
     tokio::time::sleep(WARM_UP).await;
-    let (began, before) = (Instant::now(), cluster.processor_time()?);
+    let began = Instant::now();
+    let before = cluster.processor_time()?;
     let mut latencies = Vec::new();
     while let Some(ended) = clients.join_next().await {
         latencies.extend(ended??);
     }
-    let (took, spent) = (began.elapsed(), cluster.processor_time()?.saturating_sub(before));
+    let took = began.elapsed();
+    let spent = cluster.processor_time()?.saturating_sub(before);
     latencies.sort_unstable();
     let at = |share: usize| {
         latencies

@@ -56,7 +56,8 @@ impl RunConfig {
         config.workload.get_or_insert_with(|| "append".to_owned());
         config.time_limit.get_or_insert(TIME_LIMIT);
         config.nemesis.get_or_insert_with(|| "none".to_owned());
-        let (mut tests, mut skipped) = (Vec::new(), Vec::new());
+        let mut tests = Vec::new();
+        let mut skipped = Vec::new();
         for level in Isolation::ALL {
             config.isolation = Some(level.name().to_owned());
             let test = config.test(registry).and_then(|test| match test.spec.system.slowdown {

@@ -52,7 +52,8 @@ pub fn curve(
     }
     for _ in 0..HALVINGS_MAX {
         let Some(step) = step(&points) else { break };
-        let (before, after) = (points[step].at, points[step + 1].at);
+        let before = points[step].at;
+        let after = points[step + 1].at;
         if after - before <= RESOLUTION {
             break;
         }
@@ -70,7 +71,8 @@ pub fn step(points: &[FailureRate]) -> Option<usize> {
     let failed = |points: &[FailureRate]| points.iter().map(|point| f64::from(point.failed)).sum::<f64>();
     let splits = (1..points.len()).filter_map(|index| {
         let (before, after) = points.split_at(index);
-        let (few, many) = (before.len() as f64, after.len() as f64);
+        let few = before.len() as f64;
+        let many = after.len() as f64;
         let rise = failed(after) / many - failed(before) / few;
         // The decrease in the sum of the squared distances to the mean.
         (rise > 0.0).then(|| (index - 1, rise * rise * few * many / (few + many)))

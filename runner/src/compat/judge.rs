@@ -54,7 +54,8 @@ pub fn report(
     seen: &Observations,
     policy: &ExitPolicy,
 ) -> Report {
-    let (test, events) = (Test::from(plan), recorded.events);
+    let test = Test::from(plan);
+    let events = recorded.events;
     let is_measured = test.spec.measures_sensitivity() && recorded.is_whole;
     let valid = recorded.judgement.as_ref().ok().filter(|_| is_measured);
     let model = plan

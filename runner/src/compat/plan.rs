@@ -110,8 +110,10 @@ impl From<SystemUnderTest> for Backend {
 
 impl From<&Plan> for Test {
     fn from(plan: &Plan) -> Self {
-        let (backend, registry) = (Backend::from(plan.defendant.clone()), Registry::default());
-        let (system, simulated) = (backend.driver().traits(), plan.simulated());
+        let backend = Backend::from(plan.defendant.clone());
+        let registry = Registry::default();
+        let system = backend.driver().traits();
+        let simulated = plan.simulated();
         let check = registry.checks().get(plan.workload.specification());
         let schedule = simulated.and_then(|simulated| simulated.schedule.clone());
         let network = plan.config.get("network").and_then(|mode| mode.parse().ok());
@@ -181,7 +183,9 @@ impl From<&Plan> for Test {
 impl Test {
     /// Returns the same test as plain data, or `None` if it has parts that are not built in.
     pub fn to_plan(&self) -> Option<Plan> {
-        let (spec, config, nemesis) = (&self.spec, &self.spec.config, &self.spec.nemesis);
+        let spec = &self.spec;
+        let config = &self.spec.config;
+        let nemesis = &self.spec.nemesis;
         let name = spec.clients.workload.name();
         if !nemesis.custom.is_empty() || !nemesis.triggers.is_empty() || !spec.checks.extensions.is_empty_for(name) {
             return None;

@@ -85,8 +85,10 @@ pub mod simulated {
         interrupted: &AtomicBool,
         keep_trace: bool,
     ) -> Looked {
-        let (progress, mut options) = (ProgressRef(progress), RunOptions::new(interrupted));
-        (options.progress, options.keep_trace) = (&progress, keep_trace);
+        let progress = ProgressRef(progress);
+        let mut options = RunOptions::new(interrupted);
+        options.progress = &progress;
+        options.keep_trace = keep_trace;
         run_in_memory(&plan.into(), policy, options)
     }
 

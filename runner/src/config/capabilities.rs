@@ -131,7 +131,9 @@ pub(crate) struct Defaults {
 impl Defaults {
     /// Sets the load that suits a built-in client.
     pub fn use_load_of(&mut self, api: &tribunal_clients::Api) {
-        (self.rate, self.keys, self.concurrency) = (api.rate, api.keys, PerNode::all(api.clients));
+        self.rate = api.rate;
+        self.keys = api.keys;
+        self.concurrency = PerNode::all(api.clients);
     }
 }
 
@@ -264,9 +266,11 @@ impl SystemTraits {
         self.functions = workloads
             .map(|(name, names)| (name.to_string(), functions(names)))
             .collect();
-        (self.protocol, self.replica_comparison) = (Protocol::Messages, ReplicaComparison::Never);
+        self.protocol = Protocol::Messages;
+        self.replica_comparison = ReplicaComparison::Never;
         // It runs in this process, and keeps each run's data under a new name.
-        (self.has_configured_client, self.may_hold_old_data) = (false, false);
+        self.has_configured_client = false;
+        self.may_hold_old_data = false;
         self.built_in_client = Some(client);
     }
 

@@ -158,7 +158,8 @@ impl CheckResult {
 
     /// Sets the id and the title of the property.
     pub(crate) fn named(mut self, id: &str, title: &str) -> Self {
-        (self.property.id, self.property.title) = (id.to_owned(), title.to_owned());
+        self.property.id = id.to_owned();
+        self.property.title = title.to_owned();
         self.findings
             .iter_mut()
             .for_each(|finding| id.clone_into(&mut finding.property));
@@ -237,7 +238,8 @@ impl Check for Specification {
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
-        let (events, options) = (history.events, history.options);
+        let events = history.events;
+        let options = history.options;
         let judgement = tribunal_checker::judge(self.name, events, options);
         let valid = judgement.as_ref().ok().filter(|_| history.measures_sensitivity);
         CheckResult {
@@ -275,7 +277,8 @@ pub(crate) fn run(check: &dyn Check, history: &History<'_>) -> CheckResult {
 pub(crate) fn with_distinct_ids(results: Vec<CheckResult>) -> impl Iterator<Item = CheckResult> {
     let mut counts = BTreeMap::new();
     results.into_iter().map(move |result| {
-        let (id, title) = (result.property.id.clone(), result.property.title.clone());
+        let id = result.property.id.clone();
+        let title = result.property.title.clone();
         match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
             1 => result,
             count => result.named(&format!("{id}_{count}"), &title),

@@ -300,10 +300,8 @@ impl RunSpec {
         if self.read_share().is_none() && self.config.delete_share.is_none() {
             return usual;
         }
-        let (reads, deletes) = (
-            self.read_share().unwrap_or(0.5),
-            self.config.delete_share.unwrap_or(0.0),
-        );
+        let reads = self.read_share().unwrap_or(0.5);
+        let deletes = self.config.delete_share.unwrap_or(0.0);
         let weight = |share: f64| (share * 10_000.0).round() as u32;
         let stores = (1.0 - reads) * (1.0 - deletes);
         Mix {

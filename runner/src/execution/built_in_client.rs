@@ -32,7 +32,8 @@ impl ActiveClient {
         let ClientChoice { api, options } = ClientChoice::of(spec)?;
         let path = dir.join(statements::FILE);
         let file = Arc::new(Mutex::new(tribunal_history::file::create(&path).map(BufWriter::new)));
-        let (recorder, shared) = (recorder.clone(), Arc::clone(&file));
+        let recorder = recorder.clone();
+        let shared = Arc::clone(&file);
         let sink = move |client, statements| {
             let mut file = lock(&shared);
             if let (Ok(writer), Some(invoked)) = (&mut *file, recorder.last_invocation(client))

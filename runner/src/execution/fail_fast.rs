@@ -59,7 +59,8 @@ impl PeriodicCheck {
             return finished.join().ok().flatten();
         }
         if self.running.is_none() && elapsed >= self.due {
-            let (history, specification) = (self.history.clone(), self.specification.clone());
+            let history = self.history.clone();
+            let specification = self.specification.clone();
             let options = Options {
                 time: Some(interval),
                 consistency,

@@ -82,7 +82,8 @@ impl<T: Target> RegistryTarget<T> {
 
     /// Returns the target of a custom fault. Its turns begin with a node that the seed selects.
     fn next_turn(&mut self, scheduled: &Scheduled) -> Option<Select> {
-        let (target, members) = (self.find(scheduled).ok()?.target(), self.world.nodes());
+        let target = self.find(scheduled).ok()?.target();
+        let members = self.world.nodes();
         let turn = self.turns.entry(fault_name(scheduled).to_owned()).or_insert(self.seed);
         *turn = turn.wrapping_add(1);
         let node = members[turn.checked_rem(members.len() as u64)? as usize];
@@ -101,7 +102,8 @@ impl<T: Target> RegistryTarget<T> {
         id: NodeId,
         method: fn(&dyn Fault, &Node) -> io::Result<R>,
     ) -> impl Future<Output = Result<R, FaultError>> + use<T, R> {
-        let (fault, node) = (Arc::clone(fault), self.nodes.get(&id).cloned());
+        let fault = Arc::clone(fault);
+        let node = self.nodes.get(&id).cloned();
         async move {
             let node = node.ok_or_else(|| FaultError(format!("there is no node {id}")))?;
             let result = blocking(move || method(&*fault, &node)).await;
@@ -192,7 +194,8 @@ impl<T: Target> Target for RegistryTarget<T> {
     }
 
     async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
-        let (fault, index) = (self.find(scheduled)?, self.active.len());
+        let fault = self.find(scheduled)?;
+        let index = self.active.len();
         let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
         if let Scheduled::Recorded { name } = scheduled {
             let targets = targets.iter().join(" ");

@@ -193,14 +193,16 @@ impl<'a, W: World> Phases<'a, W> {
     /// Reads through every node until the final reads would miss nothing, or until that has not come closer for the
     /// liveness bound. Replicas catch up meanwhile, and a queue redelivers its messages.
     async fn await_convergence(&self, specification: &str, keys: &BTreeSet<String>, seen: &mut Observations) {
-        let (clock, bound) = (self.world.env().clock(), self.spec.checks.liveness_bound);
+        let clock = self.world.env().clock();
+        let bound = self.spec.checks.liveness_bound;
         let places = (self.spec.clients.count..).zip(self.world.nodes());
         let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
         for state in &mut clients {
             state.generator.defer_drain();
         }
         self.start_clients(&mut clients).await;
-        let (mut fewest, mut since) = (usize::MAX, clock.monotonic());
+        let mut fewest = usize::MAX;
+        let mut since = clock.monotonic();
         while !self.stopped() {
             let tasks = clients.into_iter().map(|mut state| {
                 let keys = keys.clone();
@@ -217,7 +219,8 @@ impl<'a, W: World> Phases<'a, W> {
                 Err(error) => return seen.harness_errors.push(format!("cannot read the history: {error}")),
             };
             if missing < fewest {
-                (fewest, since) = (missing, clock.monotonic());
+                fewest = missing;
+                since = clock.monotonic();
             }
             let waited = clock.monotonic().saturating_sub(since);
             if missing == 0 || waited >= bound {
@@ -301,8 +304,12 @@ impl<'a, W: World> Phases<'a, W> {
         bounds: TimingBounds,
         is_over: &AtomicBool,
     ) -> NemesisResult {
-        let (env, recorder, progress) = (self.world.env(), self.recorder, self.progress);
-        let (began, limit, end) = (env.clock().monotonic(), self.spec.time_limit, OnceLock::new());
+        let env = self.world.env();
+        let recorder = self.recorder;
+        let progress = self.progress;
+        let began = env.clock().monotonic();
+        let limit = self.spec.time_limit;
+        let end = OnceLock::new();
         let drive = async {
             let observer = RunObserver { recorder, progress };
             let mut timing = bounds.timing(&observer);
@@ -349,7 +356,8 @@ impl<'a, W: World> Phases<'a, W> {
     ///
     /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
     fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
-        let (members, recorder) = (self.members(ANSWER_WITHIN), self.recorder.clone());
+        let members = self.members(ANSWER_WITHIN);
+        let recorder = self.recorder.clone();
         let over = Arc::clone(over);
         let stop = Arc::clone(self.stop);
         let ends_workload = Arc::clone(self.ends_workload);

@@ -390,7 +390,10 @@ impl NemesisRecorder for Recorder {
                 NemesisAction::Stop | NemesisAction::Error => counts.fault = None,
                 NemesisAction::Effective | NemesisAction::NoEffect => {}
             }
-            let (kind, fault, nodes, detail) = (fault.kind(), fault.clone(), nodes.to_vec(), detail.to_owned());
+            let kind = fault.kind();
+            let fault = fault.clone();
+            let nodes = nodes.to_vec();
+            let detail = detail.to_owned();
             Event::Nemesis(NemesisEvent {
                 seq,
                 time_ns,

@@ -84,7 +84,8 @@ pub fn write_for_model(
     result: ModelResult,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let (history, results) = ((events, HistoryCounts::of(events)), vec![result.judgement.clone()]);
+    let history = (events, HistoryCounts::of(events));
+    let results = vec![result.judgement.clone()];
     let extras = ReportExtras {
         model: Some(result),
         ..ReportExtras::default()
@@ -221,7 +222,9 @@ pub fn write_with(
     // The run that recorded the history has put the same finding first.
     crate::verdict::headline::cause_first(&mut findings);
     let mut draft = ReportDraft::new(run, events, counts.end_ns);
-    (draft.properties, draft.findings, draft.operations) = (properties, findings, counts.functions);
+    draft.properties = properties;
+    draft.findings = findings;
+    draft.operations = counts.functions;
     draft.commands = vec![format!(
         "{command} {}",
         shell_word(&source.history.display().to_string())
@@ -234,7 +237,8 @@ pub fn write_with(
         draft.commands[0] += &format!(" {} --merge", files.collect::<Vec<_>>().join(" "));
     }
     let headline = draft.headline(|| {
-        let (operations, keys) = (plural(operations, "operation"), counted(partitions, "key"));
+        let operations = plural(operations, "operation");
+        let keys = counted(partitions, "key");
         format!("{operations} {} on {keys}{unseen}{gap}{caveat}", model.adjective())
     });
     let mut report = draft.finish(policy, headline);

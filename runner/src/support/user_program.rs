@@ -63,7 +63,8 @@ impl UserProgram {
                 return Err(cannot_start(&error));
             }
         };
-        (stdout.log_bytes_max, stdout.accepts_unfinished_line) = (STDERR_BYTES_MAX, true);
+        stdout.log_bytes_max = STDERR_BYTES_MAX;
+        stdout.accepts_unfinished_line = true;
         let (input, mut chunks) = unbounded_channel::<Vec<u8>>();
         runtime.spawn(async move {
             while let Some(chunk) = chunks.recv().await

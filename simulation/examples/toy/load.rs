@@ -22,7 +22,8 @@ pub async fn write(world: World, client: u32, end: Duration) -> Vec<String> {
         a: 0,
         b: 0,
     });
-    let (mut acknowledged, mut target) = (Vec::new(), 1);
+    let mut acknowledged = Vec::new();
+    let mut target = 1;
     for value in 0.. {
         if world.now() >= end {
             break;
@@ -66,8 +67,10 @@ pub async fn trouble(world: World, end: Duration) {
     }
     while world.now() < end {
         world.sleep(Duration::from_millis(300 + u64::from(draw(1000)))).await;
-        let (kind, chosen) = (draw(9), NodeId(NODES[draw(3) as usize]));
-        let (here, span) = (Host::Node(chosen), Duration::from_millis(100 + u64::from(draw(1400))));
+        let kind = draw(9);
+        let chosen = NodeId(NODES[draw(3) as usize]);
+        let here = Host::Node(chosen);
+        let span = Duration::from_millis(100 + u64::from(draw(1400)));
         let others = NODES.map(|node| Host::Node(NodeId(node)));
         let others = others.into_iter().filter(|there| *there != here);
         match kind {

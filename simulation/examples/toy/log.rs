@@ -116,7 +116,8 @@ fn frame(record: &Record, bytes: &mut Vec<u8>) {
 
 fn unframe(bytes: &[u8]) -> Option<(Record, u64)> {
     let word = |at: usize| bytes.get(at..at + 4)?.try_into().map(u32::from_le_bytes).ok();
-    let (length, checksum) = (word(0)? as usize, word(4)?);
+    let length = word(0)? as usize;
+    let checksum = word(4)?;
     let body = bytes.get(8..8 + length)?;
     if crc32c::crc32c(body) != checksum {
         return None;

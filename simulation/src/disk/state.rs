@@ -155,7 +155,8 @@ impl DiskState {
     }
 
     pub(super) fn rng(&mut self, lot: RngStream) -> &mut ChaCha8Rng {
-        let (seed, host) = (self.seed, self.host.number());
+        let seed = self.seed;
+        let host = self.host.number();
         self.rng_streams[lot as usize].get_or_insert_with(|| {
             let stream = Stream {
                 purpose: Purpose::Disk,

@@ -359,7 +359,9 @@ impl Kernel {
         }
         let mut awake = task.awake.take().expect("a ready task is not being polled");
         task.alarm.queued.store(false, Ordering::Relaxed);
-        let (number, spawned, is_program) = (task.number, task.spawned, task.is_program);
+        let number = task.number;
+        let spawned = task.spawned;
+        let is_program = task.is_program;
         state
             .trace
             .record(Kind::Poll, state.now, number, owner.host.number(), &[]);

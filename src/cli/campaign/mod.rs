@@ -91,7 +91,8 @@ pub fn run(args: CampaignArgs) -> Exit {
         return args.finish.finish(&results, baseline.as_ref(), false);
     }
 
-    let (pending, path) = (results.pending().len(), results.path().display().to_string());
+    let pending = results.pending().len();
+    let path = results.path().display().to_string();
     let resumed = match results.finished() {
         0 => String::new(),
         done => format!(" ({done} already done)"),
@@ -104,7 +105,8 @@ pub fn run(args: CampaignArgs) -> Exit {
     );
     let interrupted = interrupt::flag()?;
     let shown = ManyRuns::new(Some(pending as u64), "run");
-    let (began, failing) = (Instant::now(), AtomicU64::new(0));
+    let began = Instant::now();
+    let failing = AtomicU64::new(0);
     let counts = campaign.run(&mut results, &interrupted, &|run, counts| {
         if !matches!(run.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage) {
             failing.fetch_add(1, Ordering::SeqCst);

@@ -89,7 +89,8 @@ pub fn run(args: SearchArgs) -> Exit {
     }
 
     let path = results.path().display().to_string();
-    let (budget, seed) = (humantime::format_duration(args.budget), search.plan().block);
+    let budget = humantime::format_duration(args.budget);
+    let seed = search.plan().block;
     status!("searching for {budget} with seed {seed}; results go to {path}");
     let interrupted = interrupt::flag()?;
     let shown = ManyRuns::within(args.budget, "test");

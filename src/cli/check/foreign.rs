@@ -138,7 +138,8 @@ pub struct Origin<'a> {
 
 impl<'a> Origin<'a> {
     pub fn of(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
-        let (positions, clients) = (stream.positions(), stream.origins());
+        let positions = stream.positions();
+        let clients = stream.origins();
         Self {
             history,
             positions,

@@ -94,7 +94,9 @@ impl Reading<'_> {
                 _ => other != outcome,
             };
             if is_different {
-                let (guess, first, second) = (ambiguity.guess(), described(outcome), described(other));
+                let guess = ambiguity.guess();
+                let first = described(outcome);
+                let second = described(other);
                 let reason = format!("With \"{guess}\" the history {first}, and with \"{meaning}\" it {second}");
                 return Err(self.reject(ambiguity, &reason));
             }

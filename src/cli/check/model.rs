@@ -54,7 +54,8 @@ pub(super) fn check(
         sensitivity: None,
         stamp: &jiff::Timestamp::now().strftime(STAMP).to_string(),
     };
-    let (results, mut extras) = (vec![result.judgement.clone()], args.report_extras());
+    let results = vec![result.judgement.clone()];
+    let mut extras = args.report_extras();
     extras.model = Some(result);
     let events = (loaded.events.as_slice(), HistoryCounts::of(&loaded.events));
     let (report, dir) = again::write_with(&args.runs_dir, &source, events, results, extras, policy)?;
@@ -84,7 +85,8 @@ impl Loaded {
     }
 
     fn reading<'a>(&'a self, history: &'a Path) -> Option<Reading<'a>> {
-        let (options, interpretation) = (&self.options, self.stream.interpretation()?);
+        let options = &self.options;
+        let interpretation = self.stream.interpretation()?;
         Some(Reading {
             history,
             options,
@@ -127,7 +129,8 @@ impl ModelChecker<'_> {
                 let other_result = self.check(&other)?;
                 let outcome = other_result.judgement.outcome;
                 if outcome == Outcome::Pass || has_crashed && outcome == Outcome::Fail {
-                    (loaded, result) = (other, other_result);
+                    loaded = other;
+                    result = other_result;
                     continue 'improved;
                 }
             }

@@ -62,7 +62,8 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     replay.traces = args.traces.unwrap_or(all).min(all);
     replay.threads = args.threads.map_or(replay.threads, usize::from);
     let interrupted = interrupt::flag()?;
-    let (began, lines) = (Instant::now(), Throttle::default());
+    let began = Instant::now();
+    let lines = Throttle::default();
     let (report, trace) = replay.run(&interrupted, &|done| {
         if lines.is_due(began.elapsed()) {
             status!("{} of {} traces", count(done), count(replay.traces));
@@ -72,7 +73,10 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         print_steps(&trace);
     }
     let planted = args.defect.map(|defect| format!(" --defect {}", defect.name()));
-    let (nodes, terms, entries, planted) = (args.nodes, args.terms, args.entries, planted.unwrap_or_default());
+    let nodes = args.nodes;
+    let terms = args.terms;
+    let entries = args.entries;
+    let planted = planted.unwrap_or_default();
     let command = format!("explore replay --nodes {nodes} --terms {terms} --entries {entries}{planted}");
     args.report.finish(report, &command)
 }

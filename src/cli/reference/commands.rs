@@ -28,7 +28,8 @@ type Place<'a> = Option<&'a str>;
 pub(super) fn page() -> String {
     let mut root = help::command();
     root.build();
-    let (mut page, mut commands) = ("\n".to_owned(), Vec::new());
+    let mut page = "\n".to_owned();
+    let mut commands = Vec::new();
     for (heading, group) in help::groups(&root) {
         let mut links = group.iter().map(|command| link(command.get_name()));
         page += &format!("- {heading}: {}\n", links.join(", "));
@@ -190,7 +191,8 @@ mod tests {
 
     #[test]
     fn every_flag_is_described_and_the_page_stays_short() {
-        let (page, mut root) = (page(), help::command());
+        let page = page();
+        let mut root = help::command();
         root.build();
         help::walk(&root, "tribunal", &mut |path, command| {
             for arg in arguments(command).filter(|arg| path != "tribunal" && arg.get_long().is_some()) {

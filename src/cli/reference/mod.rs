@@ -30,7 +30,8 @@ const MARKER: &str = "<!-- The rest of this page is generated from the code by `
 
 /// Runs `tribunal __reference`.
 pub fn run(args: &ReferenceArgs) -> Exit {
-    let (system, campaign) = (schema::system(), schema::campaign());
+    let system = schema::system();
+    let campaign = schema::campaign();
     let files = [
         ("commands.md", commands::page()),
         ("faults.md", names::faults()),

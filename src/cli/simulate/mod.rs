@@ -122,8 +122,11 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     sweep.flags.extend(args.old_copies.then(|| OLD_COPIES.to_owned()));
     sweep.flags.extend(slow_links.then(|| SLOW_LINKS.to_owned()));
     sweep.allow_untested(&args.coverage);
-    (sweep.budget, sweep.fail_fast, sweep.stop_after) = (args.budget, args.fail_fast, args.stop_after);
-    (sweep.runs_dir, sweep.policy) = (args.runs_dir.clone(), args.verdict.policy(args.expect_fail));
+    sweep.budget = args.budget;
+    sweep.fail_fast = args.fail_fast;
+    sweep.stop_after = args.stop_after;
+    sweep.runs_dir = args.runs_dir.clone();
+    sweep.policy = args.verdict.policy(args.expect_fail);
     // There are no more jobs than seeds.
     let jobs_max = total.and_then(|total| total.try_into().ok()).unwrap_or(usize::MAX);
     sweep.jobs = args.jobs.map_or(sweep.jobs, usize::from).min(jobs_max);
@@ -132,7 +135,8 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     let interrupted = interrupt::flag()?;
     say_if_slow("simulating");
     status!("starting at seed {first}, {} at a time", sweep.jobs);
-    let (began, shown) = (Instant::now(), ManyRuns::new(total, "seed"));
+    let began = Instant::now();
+    let shown = ManyRuns::new(total, "seed");
     let summary = sweep.run(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.failing(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.counts(began.elapsed(), sums.seeds, &summary::progress(sums, began.elapsed())),

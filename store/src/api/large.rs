@@ -39,7 +39,8 @@ impl<C: Consensus, I: Iterator + Send> Iterator for OffloadedDrop<C, I> {
 
 impl<C: Consensus, I: Send> Drop for OffloadedDrop<C, I> {
     fn drop(&mut self) {
-        let (consensus, items) = (self.consensus.clone(), self.items.take());
+        let consensus = self.consensus.clone();
+        let items = self.items.take();
         let free = async move { consensus.offload(move || drop(items)).await };
         self.consensus.spawn(Box::pin(free));
     }

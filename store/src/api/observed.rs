@@ -104,7 +104,8 @@ impl GrpcMetrics {
                     (false, true) => "server_stream",
                     (true, true) => "bidi_stream",
                 };
-                let (service, name) = (service.full_name(), method.name());
+                let service = service.full_name();
+                let name = method.name();
                 let series = MethodMetrics {
                     labels: [kind, service, name].map(str::to_owned),
                     started: metrics.started.with_label_values(&[kind, service, name]),

@@ -157,7 +157,8 @@ impl Users {
     fn user_of(&self, auth: &Auth, token: &str, now: Duration) -> Option<u64> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (user, issued) = signed.split_once('.')?;
-        let (user, issued): (u64, u64) = (user.parse().ok()?, issued.parse().ok()?);
+        let user: u64 = user.parse().ok()?;
+        let issued: u64 = issued.parse().ok()?;
         let password = &auth.user_of(user)?.password;
         if auth.key().is_empty() {
             return None;

@@ -40,9 +40,11 @@ impl<C: Consensus> Watch for Adapter<C> {
         let (claims, requests) = self.gate.enter_stream(request)?;
         let session = Arc::new((self.gate.clone(), claims));
         let last_caller = Arc::new(AtomicU64::new(Caller::Nobody.number()));
-        let (gate, watcher) = (self.gate.clone(), Arc::clone(&last_caller));
+        let gate = self.gate.clone();
+        let watcher = Arc::clone(&last_caller);
         let requests = requests.and_then(move |request| {
-            let (session, last_caller) = (Arc::clone(&session), Arc::clone(&last_caller));
+            let session = Arc::clone(&session);
+            let last_caller = Arc::clone(&last_caller);
             async move {
                 let (gate, claims) = &*session;
                 let caller = match request.request_union {

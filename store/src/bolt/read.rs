@@ -117,7 +117,8 @@ impl Page {
 
     /// Returns `len` bytes at `position`, counted from the start of an element.
     fn content(&self, element: &Bytes, position: u32, len: u32) -> Result<Bytes, BoltError> {
-        let (position, len) = (position as usize, len as usize);
+        let position = position as usize;
+        let len = len as usize;
         if element.len() < position.saturating_add(len) {
             return Err(self.damaged("an element lies outside it"));
         }

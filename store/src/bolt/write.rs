@@ -194,7 +194,8 @@ impl<E: Entry> Pages<E> {
     }
 
     fn node(&self, bucket: usize, level: usize, node: usize) -> Bytes {
-        let (entries, levels) = (&self.buckets[bucket].entries, &self.layouts[bucket].levels);
+        let entries = &self.buckets[bucket].entries;
+        let levels = &self.layouts[bucket].levels;
         let node = &levels[level][node];
         let mut bytes = BytesMut::with_capacity(node.pages as usize * PAGE_BYTES);
         match level.checked_sub(1) {
@@ -274,7 +275,8 @@ fn leaf<E: Entry>(bytes: &mut BytesMut, id: u64, pages: u64, flags: u32, entries
     header(bytes, id, LEAF, entries.len(), pages);
     let mut position = entries.len() * ELEMENT_BYTES;
     for (number, entry) in entries.iter().enumerate() {
-        let (key_len, value_len) = (entry.key().as_ref().len(), entry.value_len());
+        let key_len = entry.key().as_ref().len();
+        let value_len = entry.value_len();
         bytes.put_u32_le(flags);
         // The position is relative to the element itself.
         bytes.put_u32_le((position - number * ELEMENT_BYTES) as u32);

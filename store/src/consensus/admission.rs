@@ -171,7 +171,8 @@ impl<E: Env> Node<E> {
     /// Introduces this member to all others, including later ones, and lets it begin when they agree.
     pub(super) async fn introduce(self) {
         let Some(folder) = &self.inner.folder else { return };
-        let (own, election) = (self.inner.own.0, self.inner.settings.election);
+        let own = self.inner.own.0;
+        let election = self.inner.settings.election;
         let founds = self.inner.settings.joining.is_none();
         let grace_period_end = self.now() + FOUNDER_WAIT_ELECTIONS * election;
         let mut metrics = self.raft().server_metrics();

@@ -27,7 +27,8 @@ pub(super) fn record(auth: &Auth, index: u64, command: &Command) {
 }
 
 fn record_alarm(request: &AlarmRequest, caller: Caller, by: &str) {
-    let (member, name) = (MemberId(request.member_id), request.alarm().as_str_name());
+    let member = MemberId(request.member_id);
+    let name = request.alarm().as_str_name();
     if request.action() != AlarmAction::Activate {
         tracing::info!(%member, by, "alarm {name} has ended");
     } else if caller == Caller::Member && request.alarm() == AlarmType::Nospace {
@@ -55,10 +56,8 @@ fn describe(change: &Change) -> String {
         Change::RoleDelete(role) => format!("deleted role {:?}", role.role),
         Change::RoleGrantPermission(grant) => {
             let permission = grant.perm.clone().unwrap_or_default();
-            let (kind, keys) = (
-                permission.perm_type().as_str_name(),
-                key_range(&permission.key, &permission.range_end),
-            );
+            let kind = permission.perm_type().as_str_name();
+            let keys = key_range(&permission.key, &permission.range_end);
             format!("granted {kind} permission on {keys} to role {:?}", grant.name)
         }
         Change::RoleRevokePermission(grant) => {

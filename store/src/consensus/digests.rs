@@ -73,7 +73,8 @@ mod tests {
     use super::*;
 
     fn digests(values: &[&'static str]) -> RecentDigests {
-        let (mut kv, mut digests) = (Kv::new(), RecentDigests::default());
+        let mut kv = Kv::new();
+        let mut digests = RecentDigests::default();
         for (index, value) in values.iter().enumerate() {
             kv.apply(&Command {
                 operation: 0,
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_first_difference_is_found_and_stays() {
-        let (own, other) = (digests(&["a", "b", "c", "d"]), digests(&["a", "b", "x", "d"]));
+        let own = digests(&["a", "b", "c", "d"]);
+        let other = digests(&["a", "b", "x", "d"]);
         assert_eq!(own.first_difference(&own.all()), None);
         let (first, agreed) = own.first_difference(&other.all()).expect("they differ");
         assert_eq!((first.index, first.revision, agreed), (9, 4, true));

@@ -41,7 +41,8 @@ impl<E: Env> Node<E> {
     /// Counts leaders and records evidence of roles, from openraft's metrics: short-lived roles may be missing.
     pub(super) async fn record_roles(self) {
         let mut metrics = self.inner.raft.server_metrics();
-        let (mut before, mut led_term) = (None, None);
+        let mut before = None;
+        let mut led_term = None;
         loop {
             let (state, term, has_leader) = {
                 let metrics = metrics.borrow_and_update();

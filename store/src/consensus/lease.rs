@@ -223,7 +223,8 @@ impl<E: Env> Node<E> {
 
     /// Keeps a deadline for exactly the leases that exist, as the leader of `term`.
     fn refresh(&self, kept: &mut LeaderDeadlines, term: u64, now: Duration) {
-        let (is_new, forgets) = (kept.term != Some(term), self.has(Defect::NewLeaderEndsLeases));
+        let is_new = kept.term != Some(term);
+        let forgets = self.has(Defect::NewLeaderEndsLeases);
         // A new leader does not know about earlier renewals, so it extends every lease.
         let more = if !is_new {
             Duration::ZERO

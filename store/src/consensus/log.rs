@@ -195,7 +195,8 @@ impl<E: Env> LogStore<E> {
             entries,
         } = checkpoints;
         term_starts.extend(memory.term_starts.iter().filter(|term_start| term_start.index > last));
-        (memory.term_starts, memory.inherited) = (term_starts, entries);
+        memory.term_starts = term_starts;
+        memory.inherited = entries;
     }
 
     /// Returns the first of these entries, named by the leader of term `under`, that contradicts a committed one here.
@@ -563,7 +564,8 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
         if let Some(log_id) = committed
             && before != committed
         {
-            let (index, term) = (LogIndex(log_id.index), Term(log_id.leader_id.term));
+            let index = LogIndex(log_id.index);
+            let term = Term(log_id.leader_id.term);
             self.env.record(Evidence::Commit { index, term, chain });
             points::pass(&self.env, points::COMMIT_BEFORE_WRITE);
             // No sync is needed: if the commit point is lost, the leader sends it again.

@@ -123,7 +123,8 @@ mod tests {
         let mut log: Vec<Position> = Vec::new();
         for (index, (term, content)) in (0..).zip(entries) {
             let before = log.last().map(|last| last.chain).unwrap_or_default();
-            let (index, term) = (LogIndex(index), Term(*term));
+            let index = LogIndex(index);
+            let term = Term(*term);
             let chain = chain(before, term, index, content.as_bytes());
             log.push(Position { index, term, chain });
         }
@@ -160,7 +161,8 @@ mod tests {
         ] {
             let other = terms(other);
             for kept in [9, 2] {
-                let (one, two) = (log_digest(&longer, 9), log_digest(&other, kept));
+                let one = log_digest(&longer, 9);
+                let two = log_digest(&other, kept);
                 // By their terms alone, as if both logs were purged.
                 assert_eq!(one.contradicts(&two, |_| None), contradicts, "{other:?}");
                 assert_eq!(two.contradicts(&one, |_| None), contradicts, "{other:?}");
@@ -194,7 +196,8 @@ mod tests {
 
     #[test]
     fn who_differs_from_most_is_outvoted() {
-        let (diverged, voters) = (DivergedPeers::default(), BTreeSet::from([1, 2, 3]));
+        let diverged = DivergedPeers::default();
+        let voters = BTreeSet::from([1, 2, 3]);
         assert!(diverged.note(2, true) && !diverged.prevent_quorum(&voters));
         assert!(diverged.note(3, true) && diverged.prevent_quorum(&voters));
         assert!(!diverged.note(3, false) && !diverged.prevent_quorum(&voters));

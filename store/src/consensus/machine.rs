@@ -442,7 +442,8 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         let (SnapshotHeader { chain, removed, .. }, extensions) = read_header(&stored)?;
         // Decode first: a damaged snapshot must not replace the one on disk.
         let kv = self.load(&stored).await?;
-        let (content, length) = (stored.id(), stored.length());
+        let content = stored.id();
+        let length = stored.length();
         // After a restart it already is the current one.
         let is_known = self
             .snapshots

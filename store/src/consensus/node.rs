@@ -206,7 +206,8 @@ impl<E: Env> Node<E> {
             }
             for other in answers.into_iter().filter_map(|(_, answer)| Some(answer.ok()?.own)) {
                 if other.has_begun && folder.is_replaced(other.member, other.instance).await {
-                    let (why, remedy) = (refounded_message(other.member), settings.divergence_remedy(own));
+                    let why = refounded_message(other.member);
+                    let remedy = settings.divergence_remedy(own);
                     return Err(StartError::Folder { why, remedy });
                 }
             }
@@ -222,7 +223,8 @@ impl<E: Env> Node<E> {
             env.record(boot.clone());
             log.record_configurations();
         }
-        let (reads, diverged) = (Arc::new(PendingReads::default()), DivergedPeers::default());
+        let reads = Arc::new(PendingReads::default());
+        let diverged = DivergedPeers::default();
         let network = Network {
             env: env.clone(),
             own,

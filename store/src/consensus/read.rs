@@ -159,7 +159,8 @@ impl<E: Env> Node<E> {
         match confirmed {
             Ok(Ok(linearizer)) => {
                 let read = linearizer.read_log_id();
-                let (term, mut index) = (read.committed_leader_id().term, read.index());
+                let term = read.committed_leader_id().term;
+                let mut index = read.index();
                 if (self.has(Defect::AckBeforeQuorum) || self.has(Defect::RemovedNodeStillCounted))
                     && let Some(acknowledged) = self.acknowledged_in(Term(term))
                 {

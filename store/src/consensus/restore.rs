@@ -43,7 +43,8 @@ pub async fn restore<E: Env>(
     let snapshots = SnapshotStore::open(env).await?;
 
     // As in etcd, as if each member had been added by an entry of its own.
-    let (term, last) = (Term(1), LogIndex(peers.len() as u64));
+    let term = Term(1);
+    let last = LogIndex(peers.len() as u64);
     let members: BTreeMap<u64, _> = peers
         .iter()
         .map(|peer| (member_id(peer, token).0, initial_member(peer)))

@@ -175,7 +175,8 @@ impl<E: Env> Node<E> {
     async fn commit(&self, proposal: Proposal) -> Attempt {
         match self.raft().client_write(proposal).await {
             Ok(response) => {
-                let (reply, term) = (response.data.0, response.log_id.leader_id.term);
+                let reply = response.data.0;
+                let term = response.log_id.leader_id.term;
                 self.start_lease(term, &reply);
                 Attempt::Applied(Applied {
                     reply,
@@ -214,7 +215,8 @@ impl<E: Env> Node<E> {
     /// it. The response is what applying the entry will return if nothing in the log is lost.
     async fn acknowledge_before_quorum(&self, proposal: &Proposal) -> Attempt {
         let from = self.inner.log.next_index();
-        let (node, own) = (self.clone(), proposal.clone());
+        let node = self.clone();
+        let own = proposal.clone();
         let committed = E::Runtime::spawn(async move { node.commit(own).await });
         match E::Runtime::select2(committed, self.predict_reply(proposal, from)).await {
             Select2::First(Ok(attempt)) => attempt,
@@ -284,7 +286,8 @@ impl<E: Env> Node<E> {
         } else {
             left
         };
-        let (term, transport) = (self.term(), self.env().transport());
+        let term = self.term();
+        let transport = self.env().transport();
         let answer = transport
             .call(leader, wire::PROPOSE, wire::encode(&forwarded), within)
             .await;

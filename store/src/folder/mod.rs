@@ -191,7 +191,8 @@ impl<E: Env> Folder<E> {
         }
         manifest.note = manifest.note.max(note);
         manifest::save(self.env.disk(), &manifest).await?;
-        (self.instance, self.had_begun) = (manifest.instance, true);
+        self.instance = manifest.instance;
+        self.had_begun = true;
         Ok(())
     }
 

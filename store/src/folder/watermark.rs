@@ -194,7 +194,8 @@ fn decode(slot: &[u8]) -> Option<(u64, DurablePoint)> {
         u64::from_le_bytes(field)
     });
     let number = fields.next()?;
-    let (batch, covered) = (fields.next()?, fields.next()?);
+    let batch = fields.next()?;
+    let covered = fields.next()?;
     let mark = u32::from_le_bytes(*mark);
     Some((number, DurablePoint { batch, mark, covered }))
 }

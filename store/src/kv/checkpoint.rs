@@ -170,7 +170,8 @@ impl FrozenKv {
         match std::mem::replace(&mut self.next, NextPart::Nothing) {
             NextPart::Head => {
                 self.next = NextPart::First;
-                let (leases, auth) = (std::mem::take(&mut self.leases), self.auth.take());
+                let leases = std::mem::take(&mut self.leases);
+                let auth = self.auth.take();
                 let format = match (&auth, &leases[..]) {
                     _ if !self.alarms.is_empty() => FORMAT,
                     (Some(_), _) => FORMAT_WITHOUT_ALARMS,
@@ -365,7 +366,8 @@ fn add(kv: &mut Kv, key: &pb::Key) -> Result<(), &'static str> {
         // A shared slice would keep the whole chunk in memory for the smallest value in it.
         let value = Bytes::copy_from_slice(&version.value);
         let version = Version::from(pb::Version { value, ..*version });
-        let (main, sub) = (version.main, version.sub);
+        let main = version.main;
+        let sub = version.sub;
         if main > kv.revision {
             return Err("a change is newer than the state");
         }

@@ -299,7 +299,8 @@ pub enum ImportError {
 
 /// Reads the users and roles of a database.
 fn auth<R: ReadAt>(file: &bolt::File<R>) -> Result<Auth, ImportError> {
-    let (mut is_enabled, mut revision) = (false, 1);
+    let mut is_enabled = false;
+    let mut revision = 1;
     file.for_each("auth", |name, value| {
         if name == AUTH_ENABLED {
             is_enabled = value[..] == [1];
@@ -311,7 +312,8 @@ fn auth<R: ReadAt>(file: &bolt::File<R>) -> Result<Auth, ImportError> {
     let damaged = |_| ImportError::Unknown {
         what: "a user or a role that cannot be read",
     };
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
     file.for_each("authUsers", |_, value| {
         users.push(User::decode(value).map_err(damaged)?);
         Ok::<_, ImportError>(())

@@ -37,7 +37,8 @@ impl Kv {
 impl<A: Access> Session<A> {
     /// See [`Kv::hash`].
     pub(crate) async fn hash(&mut self, revision: i64) -> Result<KvHash, KvError> {
-        let (newest, compacted) = (self.view.revision, self.view.compacted);
+        let newest = self.view.revision;
+        let compacted = self.view.compacted;
         let up_to = if revision > 0 { revision } else { newest };
         if up_to > newest {
             return Err(KvError::FutureRevision);

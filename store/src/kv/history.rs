@@ -88,7 +88,8 @@ impl History {
 
     pub fn push(&mut self, version: Version) {
         let newest = self.newest();
-        let (before, after) = ((newest.main, newest.sub), (version.main, version.sub));
+        let before = (newest.main, newest.sub);
+        let after = (version.main, version.sub);
         assert!(before < after, "a change at {after:?} follows one at {before:?}");
         self.versions.push(version);
     }

@@ -250,7 +250,8 @@ impl Kv {
     fn record(&mut self, key: &[u8], version: Version) {
         self.digest = next_digest(self.digest, key, &version);
         self.size_bytes += version.size_bytes(key);
-        let (main, sub) = (version.main, version.sub);
+        let main = version.main;
+        let sub = version.sub;
         let (key, lease) = match self.keys.get_key_value(key) {
             Some((key, history)) => (key.clone(), history.newest().lease),
             None => (Bytes::copy_from_slice(key), 0),

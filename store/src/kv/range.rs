@@ -90,10 +90,13 @@ impl<A: Access> Session<A> {
         } else {
             limit.saturating_add(1)
         };
-        let (target, order, keys_only) = (request.sort_target(), request.sort_order(), request.keys_only);
+        let target = request.sort_target();
+        let order = request.sort_order();
+        let keys_only = request.keys_only;
         let needs_values = !keys_only || target == SortTarget::Value;
 
-        let (mut count, mut found) = (0, CollectedKeys::default());
+        let mut count = 0;
+        let mut found = CollectedKeys::default();
         let collect = |key: &Bytes, version: &Version| {
             count += 1;
             if found.kvs.len() < fetched && passes(request, version) {

@@ -66,7 +66,8 @@ impl<'r> Plan<'r> {
     /// Evaluates the conditions and checks the operations.
     async fn new<A: Access>(session: &mut Session<A>, request: &'r TxnRequest) -> Result<Self, KvError> {
         let plan = Self::decide(session, request).await;
-        let (newest, compacted) = (session.view.revision, session.view.compacted);
+        let newest = session.view.revision;
+        let compacted = session.view.compacted;
         session.access.read(|kv| plan.check(kv, newest, compacted))?;
         Ok(plan)
     }
@@ -309,14 +310,16 @@ impl<A: AccessMut> Transaction<A> {
     }
 
     async fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let (mut keys, mut previous) = (Batches::default(), CollectedKeys::default());
+        let mut keys = Batches::default();
+        let mut previous = CollectedKeys::default();
         let collect = |key: &Bytes, version: &Version| {
             keys.push(key.clone());
             if request.prev_kv {
                 previous.push(version.key_value(key));
             }
         };
-        let (range, current) = (KeyRange::new(&request.key, &request.range_end), self.current());
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let current = self.current();
         self.session.scan(range, current, collect).await;
         let deleted = keys.len() as i64;
         for key in keys.into_items() {

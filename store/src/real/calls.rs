@@ -146,7 +146,8 @@ pub(super) async fn answer_all<A: CallHandler>(
     write_preface(&mut stream).await?;
     let (outgoing, responses) = mpsc::channel(STREAM_LENGTH);
     let start = |call| {
-        let (handler, outgoing) = (Arc::clone(&handler), outgoing.clone());
+        let handler = Arc::clone(&handler);
+        let outgoing = outgoing.clone();
         // Each call has its own task, so that none waits for another or ends with the connection.
         tokio::spawn(async move {
             let response = answer(own, &*handler, call).await;
@@ -247,7 +248,8 @@ async fn write_messages(
     mut writer: impl AsyncWrite + Unpin,
     mut outgoing: mpsc::Receiver<PeerMessage>,
 ) -> io::Result<()> {
-    let (mut messages, mut buffer) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut buffer = Vec::new();
     while outgoing.recv_many(&mut messages, STREAM_LENGTH).await > 0 {
         let mut batch = messages.drain(..).peekable();
         while let Some(message) = batch.next() {

@@ -64,7 +64,9 @@ mod tests {
     fn two_clocks_are_one() {
         let (one, other) = (RealClock::new(), RealClock::new());
         for _ in 0..1_000 {
-            let (before, between, after) = (one.monotonic(), other.monotonic(), one.monotonic());
+            let before = one.monotonic();
+            let between = other.monotonic();
+            let after = one.monotonic();
             assert!(
                 before <= between && between <= after,
                 "{before:?} {between:?} {after:?}"

@@ -21,7 +21,8 @@ pub(super) async fn report_quorum(node: &Node<RealEnv>, env: &RealEnv, period: D
     let mut had_quorum = None;
     loop {
         tokio::time::sleep(period.max(PERIOD_MIN)).await;
-        let (mut voters, mut reachable) = (0, 0);
+        let mut voters = 0;
+        let mut reachable = 0;
         for member in node.members().iter().filter(|member| !member.is_learner) {
             voters += 1;
             reachable += usize::from(member.id == node.id() || env.transport().is_reachable(member.id));

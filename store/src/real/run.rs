@@ -441,7 +441,8 @@ struct Tls {
 
 impl Tls {
     fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, NodeError> {
-        let (server, policy) = (&options.server, options.tls_policy);
+        let server = &options.server;
+        let policy = options.tls_policy;
         let made = config.data_dir.join("fixtures");
         let acceptor = |side: Side, files: &TlsFiles, folder: &str, listen: &[&[String]], advertised: &[String]| {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
@@ -479,7 +480,8 @@ impl Tls {
         let dials = config.listen_peer_urls.iter().chain(members).any(|url| is_secure(url));
         let mut outgoing = server.peer_tls.clone();
         if let Some((cert, key)) = options.peer_client_identity.clone() {
-            (outgoing.cert_file, outgoing.key_file) = (Some(cert), Some(key));
+            outgoing.cert_file = Some(cert);
+            outgoing.key_file = Some(key);
         }
         let dialer = dials.then(|| TlsDialer::open(&outgoing, policy)).transpose()?;
         Ok(Self { clients, peers, dialer })

@@ -152,7 +152,8 @@ impl<A: CallHandler> Peer for PeerService<A> {
         if method == GREETING {
             return Ok(Response::new(PeerReply { body: Bytes::new() }));
         }
-        let (answers, received) = (Arc::clone(&self.answers), body.len());
+        let answers = Arc::clone(&self.answers);
+        let received = body.len();
         let answer = tokio::spawn(async move { answers.call(method, body).await }).await;
         match answer {
             Ok(Ok(body)) => {

@@ -445,7 +445,8 @@ impl Peer {
     /// Logs that the member has become reachable or unreachable.
     fn report(&self, is_reachable: bool, why: &str) {
         self.metrics.active.set(is_reachable.into());
-        let (member, urls) = (self.member, self.urls.join(","));
+        let member = self.member;
+        let urls = self.urls.join(",");
         if is_reachable {
             tracing::info!(%member, urls, "peer is reachable");
         } else {
@@ -507,7 +508,8 @@ fn closed() -> CallError {
 async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue) {
     let connecting = tokio::spawn(keep_connected(Arc::clone(&own), Arc::clone(&peer)));
     let ask_read_index = |body, within| {
-        let (own, peer) = (Arc::clone(&own), Arc::clone(&peer));
+        let own = Arc::clone(&own);
+        let peer = Arc::clone(&peer);
         async move { own.exchange(&peer, wire::READ_INDEX, body, within).await }
     };
     tokio::select! {
@@ -638,9 +640,11 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
     let greet = async {
         let channel = match dialer {
             Some(dialer) => {
-                let (dialer, url) = (dialer.clone(), url.to_owned());
+                let dialer = dialer.clone();
+                let url = url.to_owned();
                 let dial = move |_: Uri| {
-                    let (dialer, url) = (dialer.clone(), url.clone());
+                    let dialer = dialer.clone();
+                    let url = url.clone();
                     async move { dialer.connect(&url).await }
                 };
                 endpoint.connect_with_connector(service_fn(dial)).await

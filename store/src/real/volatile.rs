@@ -106,7 +106,8 @@ impl VolatileDisk {
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let ((folder, from), (other, to)) = (split(from), split(to));
+        let (folder, from) = split(from);
+        let (other, to) = split(to);
         if folder != other {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
@@ -359,7 +360,8 @@ impl VolatileFile {
 /// Copies the part of `written` (which starts at `at`) that overlaps `bytes` (which start at `offset`).
 fn overlay(bytes: &mut [u8], offset: u64, at: u64, written: &[u8]) {
     let end = offset + bytes.len() as u64;
-    let (from, to) = (at.max(offset), (at + written.len() as u64).min(end));
+    let from = at.max(offset);
+    let to = (at + written.len() as u64).min(end);
     if from < to {
         let index = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         bytes[index(from - offset)..index(to - offset)].copy_from_slice(&written[index(from - at)..index(to - at)]);

@@ -144,7 +144,8 @@ impl<'a> Changes<'a> {
         }
         for request in requests() {
             if let Request::RequestTxn(request) = request {
-                let (success, failure) = (Self::of(&request.success)?, Self::of(&request.failure)?);
+                let success = Self::of(&request.success)?;
+                let failure = Self::of(&request.failure)?;
                 for key in &success.puts {
                     all.put(key)?;
                 }

@@ -294,7 +294,9 @@ impl<C: Consensus> Watches<C> {
                 std::future::pending::<()>().await;
             }
         };
-        let (request, changed, leader) = (pin!(request), pin!(self.subscription.changed()), pin!(leader));
+        let request = pin!(request);
+        let changed = pin!(self.subscription.changed());
+        let leader = pin!(leader);
         match select(request, select(changed, select(&mut self.progress_due, leader))).await {
             Either::Left((request, _)) => WakeReason::Request(request),
             Either::Right((Either::Left(_), _)) => WakeReason::Changed,

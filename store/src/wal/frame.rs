@@ -159,7 +159,8 @@ pub fn accept_torn(bytes: &[u8], scan: &mut Scan) {
         at += length;
     }
     scan.starts.push(scan.end);
-    (scan.end, scan.torn) = (end, false);
+    scan.end = end;
+    scan.torn = false;
     scan.next_batch += 1;
 }
 

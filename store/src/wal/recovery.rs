@@ -105,7 +105,10 @@ impl LogImage {
                         self.state()
                     ));
                 }
-                (self.vote, self.committed, self.purged, self.last) = (vote, committed, purged, last);
+                self.vote = vote;
+                self.committed = committed;
+                self.purged = purged;
+                self.last = last;
             }
         }
         Ok(())
@@ -119,7 +122,9 @@ impl LogImage {
             Record::Entry(entry) if defects.contains(&Defect::TruncationNotLogged) => self.replace(entry),
             Record::Entry(entry) if defects.contains(&Defect::TornRecordAccepted) => self.append_unchecked(entry),
             Record::State(state) if defects.contains(&Defect::TruncationNotLogged) && self.last.is_some() => {
-                (self.vote, self.committed, self.purged) = (state.vote, state.committed, state.purged);
+                self.vote = state.vote;
+                self.committed = state.committed;
+                self.purged = state.purged;
                 Ok(())
             }
             record => self.apply(record),

@@ -460,7 +460,8 @@ async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Sto
         return Err(corrupt(&path, 0, "it is not a snapshot"));
     }
     if head[7] != MAGIC[7] {
-        let (found, expected) = (head[7], MAGIC[7]);
+        let found = head[7];
+        let expected = MAGIC[7];
         return Err(WalError::Version { path, found, expected });
     }
     let mut hash = Xxh3::new();

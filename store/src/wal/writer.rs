@@ -622,7 +622,8 @@ impl<E: Env> Writer<E> {
         let start = frame::begin_batch(&mut content);
         Record::State(self.state.state()).encode(&mut content);
         frame::end_batch(&mut content, start, self.next_batch);
-        let (at, mark) = (content.len() as u64, frame::mark(&content[start..]));
+        let at = content.len() as u64;
+        let mark = frame::mark(&content[start..]);
         let size = self.settings.segment_bytes.max(at + bytes);
         let syncs_folder = !self.has(Defect::LostDirectorySync);
         let disk = self.env.disk();
@@ -643,7 +644,8 @@ impl<E: Env> Writer<E> {
         let file = create.await.map_err(|e| WalError::io("create", &path, &e))?;
         debug_assert!(at > SEGMENT_HEAD_BYTES as u64, "a segment opens with a batch");
         self.active = Some((file, size, at));
-        (self.next_batch, self.mark) = (self.next_batch + 1, mark);
+        self.next_batch += 1;
+        self.mark = mark;
         self.segments.push(Segment {
             number,
             index_max: None,
@@ -741,7 +743,8 @@ fn push_persist_evidence(evidence: &mut Vec<Evidence>, position: Position, under
         && (*before, *last_term) == (under, term)
         && to.0 + 1 == index.0
     {
-        (*to, *last_chain) = (index, chain);
+        *to = index;
+        *last_chain = chain;
         return;
     }
     evidence.push(Evidence::Persist {

@@ -73,7 +73,8 @@ impl Store {
             seed: None,
         };
         let mut limits = RequestLimits::default();
-        (limits.request_bytes, limits.txn_operations) = (3_000_000, 200);
+        limits.request_bytes = 3_000_000;
+        limits.txn_operations = 200;
         let options = NodeOptions::default()
             .request_limits(limits)
             .cors(vec![ORIGIN.to_owned()]);
@@ -169,7 +170,8 @@ async fn before_restart(url: &str) -> Transcript {
 
 async fn during_alarm(url: &str) -> Transcript {
     let channel = connect(url).await;
-    let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
+    let mut kv = KvClient::new(channel.clone());
+    let mut leases = LeaseClient::new(channel.clone());
     let delete = DeleteRangeRequest {
         key: "missing".into(),
         ..DeleteRangeRequest::default()
@@ -224,7 +226,8 @@ fn limits_and_the_quota_alarm_work_as_in_etcd() {
     etcd.restart();
     expected.extend(block_on(after_restart(&etcd.client_url)));
 
-    let (store, mut found) = (Store::new(), Transcript::new());
+    let store = Store::new();
+    let mut found = Transcript::new();
     store.serve(async { found.extend(before_restart(&store.client_url).await) });
     store.serve(async { found.extend(after_restart(&store.client_url).await) });
     for (found, expected) in found.iter().zip(&expected) {

@@ -154,7 +154,8 @@ fn compare(revision: i64) -> impl Strategy<Value = Compare> {
                 TargetUnion::Value(_) => 3,
                 TargetUnion::Lease(_) => 4,
             };
-            let (target, target_union) = (other.unwrap_or(fitting), Some(union));
+            let target = other.unwrap_or(fitting);
+            let target_union = Some(union);
             Compare {
                 result,
                 target,

@@ -155,7 +155,8 @@ impl Probes {
     }
 
     async fn check_faults_of_both_networks(&self) {
-        let (select, both) = (Select::All, Direction::Both);
+        let select = Select::All;
+        let both = Direction::Both;
         for (fault, blocked, spared) in [
             (isolate(2, both), (1, 2), (1, 3)),
             (isolate(2, Direction::Inbound), (1, 2), (1, 3)),
@@ -306,7 +307,8 @@ async fn each_fault_begins_and_ends_on_the_private_network() {
         eventually(group, async || probes.ask(3, "received").await == "0").await;
     }
 
-    let (select, direction) = (Select::All, Direction::Both);
+    let select = Select::All;
+    let direction = Direction::Both;
     let cut = aimed(Fault::CutClients { select, direction }, &[2]);
     probes.begin(&cut).await;
     let waiting = tokio::spawn(probes.ask(2, "hostname"));

@@ -71,7 +71,8 @@ impl Running {
 
     /// Repeats a request of the operator until its result is seen: a busy machine may let one time out.
     async fn applies(&self, fault: Fault, node: NodeId, is_seen: impl AsyncFn() -> bool) {
-        let (mut target, deadline) = (self.target.clone(), Instant::now() + BOUND);
+        let mut target = self.target.clone();
+        let deadline = Instant::now() + BOUND;
         assert!(!is_seen().await, "before {fault}");
         while !is_seen().await {
             assert!(Instant::now() < deadline, "{fault} has no effect");
@@ -215,7 +216,8 @@ async fn a_node_with_a_bad_disk_accepts_no_put_until_the_fault_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_cut_or_older_log_accepts_no_put_until_it_has_its_own_again() {
-    let (mut run, part) = (start().await, FolderPart::Log);
+    let mut run = start().await;
+    let part = FolderPart::Log;
     for effect in [FolderEffect::Cut { part, percent: 0 }, FolderEffect::Restored { part }] {
         run.blocks_puts(Fault::Folder { select: ANY, effect }, &[N1]).await;
     }
@@ -296,7 +298,8 @@ async fn the_evidence_of_a_skewed_node_has_the_time_of_the_machine() {
     let file = std::fs::File::open(run.folder.path().join("evidence/n1-0.bin")).expect("evidence");
     let events = evidence::decode(file).expect("readable");
     let last_ns = u128::from(events.last().expect("an event").time_ns);
-    let (margin_ns, after_ns) = (1_000_000, now_ns());
+    let margin_ns = 1_000_000;
+    let after_ns = now_ns();
     assert!(
         before_ns - margin_ns <= last_ns && last_ns <= after_ns + margin_ns,
         "{before_ns} {last_ns} {after_ns}"

@@ -83,7 +83,8 @@ impl Server {
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let host = format!("127.{high}.{low}.{}", 230 + number);
         let directory = TempDir::new_in("/tmp").unwrap();
-        let (path, dir) = (directory.path(), directory.path().display());
+        let path = directory.path();
+        let dir = directory.path().display();
         fs::set_permissions(path, fs::Permissions::from_mode(0o777)).unwrap();
         let innodb = "--innodb-log-file-size=8M --innodb-buffer-pool-size=32M --innodb-flush-log-at-trx-commit=0";
         let [(init, init_flags), (server, flags)] = match product {

@@ -142,7 +142,8 @@ impl WorkloadState for Logs {
             consumer.next = assigned.collect();
         } else if let (Some(Value::Map(requested)), Some(messages)) = (op.input.get("offsets"), output.get("messages"))
         {
-            let (mut has_advanced, mut is_complete) = (false, true);
+            let mut has_advanced = false;
+            let mut is_complete = true;
             for (key, from) in requested.iter() {
                 let from = from.as_int().unwrap_or(0);
                 let last = messages.get(key).and_then(|pairs| offsets(pairs)?.into_iter().max());

@@ -39,7 +39,8 @@ impl WorkloadState for Registers {
         }
         let (number, value) = self.keys.fresh_value(rng);
         let key = number.to_string();
-        let (name, written) = (("key", key.as_str().into()), ("value", value.into()));
+        let name = ("key", key.as_str().into());
+        let written = ("value", value.into());
         let op = match self.known.get(&number) {
             Some(&expect) if drawn == 1 => {
                 let input = Value::map([name, ("expect", expect.into()), written]);
@@ -125,7 +126,8 @@ fn transaction(steps: &[(&str, i64, Option<i64>)]) -> Op {
     let recorded = steps.iter();
     let recorded = recorded.map(|&(function, key, value)| Value::List(vec![function.into(), key.into(), value.into()]));
     let writes = steps.iter().any(|(.., value)| value.is_some());
-    let (access, input) = (if writes { Write } else { Read }, Value::List(recorded.collect()));
+    let access = if writes { Write } else { Read };
+    let input = Value::List(recorded.collect());
     request(access, "txn", input, |body| body.with("txn", json!(steps)))
 }
 

@@ -90,7 +90,8 @@ fn final_reads_repeat_until_a_node_has_everything_or_stops_changing() {
         let add = first(&mut *writer, "add");
         respond(&mut *writer, &add, json!({})).expect("an add needs no fields");
         let is_last = |size: &usize| {
-            let (read, elements) = (reader.read(OBJECT), vec![add.input.get("value"); *size]);
+            let read = reader.read(OBJECT);
+            let elements = vec![add.input.get("value"); *size];
             respond(&mut *reader, &read, json!({ "value": elements })).expect("a list");
             reader.is_read_out(OBJECT)
         };

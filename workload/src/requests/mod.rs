@@ -186,7 +186,8 @@ impl Requests {
             let count = rng.random_range(0..4);
             (0..count).map(|_| self.operation(rng, depth)).collect()
         };
-        let (success, failure) = (branch(), branch());
+        let success = branch();
+        let failure = branch();
         pb::TxnRequest {
             compare,
             success,

@@ -108,7 +108,8 @@ impl Watches {
 
     /// Chooses a revision to compact: often one that deleted a key.
     fn to_compact(&self, rng: &mut ChaCha8Rng) -> i64 {
-        let (back, at_delete) = (rng.random_range(0..REVISIONS_BACK_MAX), rng.random_bool(0.5));
+        let back = rng.random_range(0..REVISIONS_BACK_MAX);
+        let at_delete = rng.random_bool(0.5);
         if at_delete && self.deleted > self.compacted {
             return self.deleted;
         }
@@ -117,10 +118,8 @@ impl Watches {
 
     /// Chooses the start revision of a new watch; 0 for the present.
     fn start(&self, rng: &mut ChaCha8Rng) -> i64 {
-        let (back, ahead) = (
-            rng.random_range(0..REVISIONS_BACK_MAX),
-            rng.random_range(1..=REVISIONS_AHEAD_MAX),
-        );
+        let back = rng.random_range(0..REVISIONS_BACK_MAX);
+        let ahead = rng.random_range(1..=REVISIONS_AHEAD_MAX);
         match rng.random_range(0..12) {
             0..3 => self.compacted.max(1),
             3 => (self.compacted - 1).max(1),
@@ -135,17 +134,16 @@ impl Watches {
         if let Some(ended) = self.ended.take().filter(|_| resumes) {
             return ended;
         }
-        let (one, other) = (
-            rng.random_range(0..self.keys.get()),
-            rng.random_range(0..self.keys.get()),
-        );
+        let one = rng.random_range(0..self.keys.get());
+        let other = rng.random_range(0..self.keys.get());
         let (key, range_end) = match rng.random_range(0..10) {
             0..3 => (key_name(one), String::new()),
             3..6 => (key_name(0), END.to_owned()),
             6 => (key_name(one), "\0".to_owned()),
             _ if one == other => (key_name(one), String::new()),
             _ => {
-                let (one, other) = (key_name(one), key_name(other));
+                let one = key_name(one);
+                let other = key_name(other);
                 (one.clone().min(other.clone()), one.max(other))
             }
         };
@@ -181,7 +179,8 @@ impl Watches {
             return;
         };
         for response in responses {
-            let (revision, compacted) = (number(response, "revision"), number(response, "compacted"));
+            let revision = number(response, "revision");
+            let compacted = number(response, "compacted");
             self.newest = self.newest.max(revision);
             self.compacted = self.compacted.max(compacted);
             if number(response, "watch") == 1 {
@@ -349,13 +348,16 @@ mod tests {
 
     fn generator() -> Watches {
         let mut generator = Watches::new(NonZeroU32::MIN.saturating_add(7), ClientIndex { index: 1, count: 4 });
-        (generator.newest, generator.compacted, generator.deleted) = (100, 80, 90);
+        generator.newest = 100;
+        generator.compacted = 80;
+        generator.deleted = 90;
         generator
     }
 
     #[test]
     fn a_third_of_the_watches_begins_where_the_history_does() {
-        let (mut generator, mut rng) = (generator(), rng(3));
+        let mut generator = generator();
+        let mut rng = rng(3);
         let plans = (0..1_000).map(|_| generator.plan(&mut rng));
         let starts: Vec<i64> = plans
             .flat_map(|plan| plan.watches)
@@ -368,7 +370,8 @@ mod tests {
 
     #[test]
     fn every_kind_of_request_comes_and_is_read_back_from_its_record() {
-        let (mut generator, mut rng) = (generator(), rng(5));
+        let mut generator = generator();
+        let mut rng = rng(5);
         let ops: Vec<Op> = (0..1_000).map(|_| generator.next(&mut rng)).collect();
         let functions: BTreeSet<&str> = ops.iter().map(|op| op.function).collect();
         let all = ["compact", "delete", "put", "range", "txn", "watch"];

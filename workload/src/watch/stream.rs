@@ -54,7 +54,8 @@ pub async fn listen<E: Env>(
     let began = clock.monotonic();
     let end = began.saturating_add(watching.listens);
     let mut requests = VecDeque::from(watching.requests);
-    let (mut watched, mut events) = (WatchResult::default(), 0);
+    let mut watched = WatchResult::default();
+    let mut events = 0;
     while events < EVENTS_MAX {
         let now = clock.monotonic();
         if now >= end {

@@ -171,7 +171,9 @@ struct Packet {
 impl Network {
     /// Creates a network in which no node is up.
     pub fn new(config: &Config, env: &ToolEnv, origin: Duration, journal: Journal) -> Self {
-        let (purpose, a, b) = (Purpose::Network, 0, 0);
+        let purpose = Purpose::Network;
+        let a = 0;
+        let b = 0;
         Self(Arc::new(Mutex::new(State {
             config: config.clone(),
             clock: *env.clock(),
@@ -191,7 +193,8 @@ impl Network {
 
     /// Gives a node a new inbox, whose first message is the request `init` of a client.
     pub fn connect(&self, client: u32, node: NodeId, init: Body) -> (Inbox, Request) {
-        let ((sender, receiver), bytes) = (mpsc::unbounded_channel(), Arc::default());
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let bytes = Arc::default();
         let mut state = lock(&self.0);
         state.inboxes.insert(node, (sender, Arc::clone(&bytes)));
         (Inbox(receiver, bytes), state.request(client, node, init))

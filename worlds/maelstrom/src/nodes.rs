@@ -333,7 +333,8 @@ impl Nodes {
 
 /// Prints the lines of a log from byte `start` on, and returns their length.
 fn print_lines(node: NodeId, log: &Path, start: u64, print: Printer) -> io::Result<u64> {
-    let (mut log, mut new) = (File::open(log)?, Vec::new());
+    let mut log = File::open(log)?;
+    let mut new = Vec::new();
     log.seek(SeekFrom::Start(start))?;
     log.take(PRINTED_BYTES_MAX).read_to_end(&mut new)?;
     // An incomplete line waits for its end, unless it is longer than what is read at a time.

@@ -31,13 +31,14 @@ impl Topology {
     pub(crate) fn neighbors(self, nodes: &[NodeId]) -> BTreeMap<String, Vec<String>> {
         let side = (1..).find(|side| side * side >= nodes.len()).unwrap_or(1);
         let are_neighbors = |one: usize, other: usize| {
-            let (low, high) = (one.min(other), one.max(other));
+            let low = one.min(other);
+            let high = one.max(other);
             let is_child = |children: usize| (high - 1) / children == low;
             match self {
                 _ if low == high => false,
                 Self::Total => true,
                 Self::Line => high - low == 1,
-                Self::Grid => high - low == side || high - low == 1 && high % side != 0,
+                Self::Grid => high - low == side || high - low == 1 && !high.is_multiple_of(side),
                 Self::Tree | Self::Tree2 => is_child(2),
                 Self::Tree3 => is_child(3),
                 Self::Tree4 => is_child(4),

@@ -229,7 +229,9 @@ mod tests {
     #[test]
     fn a_block_with_a_taken_port_is_left_alone() {
         let first = Addresses::claim(3).expect("this machine has free loopback addresses");
-        let (block, port, n2) = (first.block, first.client_port, first.client(NodeId(2)));
+        let block = first.block;
+        let port = first.client_port;
+        let n2 = first.client(NodeId(2));
         drop(first);
         let _other = TcpListener::bind(n2).expect("it was free a moment ago");
         assert!(Addresses::claim_block(block, port, 3).is_err());

@@ -281,7 +281,8 @@ impl Client for TonicClient {
         }
         // The limit also applies to dialling again after the connection broke while idle.
         let endpoint = self.endpoint.clone().connect_timeout(within);
-        let (cuts, node) = (self.cuts.clone(), self.node);
+        let cuts = self.cuts.clone();
+        let node = self.node;
         let connector = tower::service_fn(move |uri| cuts.clone().connect(node, uri));
         match tokio::time::timeout(within, endpoint.connect_with_connector(connector)).await {
             Ok(Ok(channel)) => {

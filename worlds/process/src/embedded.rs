@@ -75,7 +75,8 @@ fn serve(address: &str, program: &mut Command) -> io::Result<u8> {
             )));
         }
         // The open port shows that the engine has recovered.
-        let (listener, pipes) = (TcpListener::bind(address)?, Arc::new(Mutex::new((input, output))));
+        let listener = TcpListener::bind(address)?;
+        let pipes = Arc::new(Mutex::new((input, output)));
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let pipes = Arc::clone(&pipes);

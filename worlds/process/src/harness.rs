@@ -74,7 +74,8 @@ impl Harness {
 
     /// Reports a failure of Tribunal, which ends the run. The message names the component and the cause.
     pub fn report(&self, error: impl Display) {
-        let (error, mut errors) = (error.to_string(), self.lock());
+        let error = error.to_string();
+        let mut errors = self.lock();
         if errors.len() < ERRORS_MAX && !errors.contains(&error) {
             errors.push(error.clone());
             drop(errors);
@@ -153,14 +154,16 @@ impl Harness {
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<thread::JoinHandle<T>> {
-        let (harness, thread) = (self.clone(), thread::Builder::new().name(name.to_owned()));
+        let harness = self.clone();
+        let thread = thread::Builder::new().name(name.to_owned());
         let thread = thread.spawn(move || harness.enter(name, work));
         thread.inspect_err(|error| self.report(format_args!("cannot start {name}: {error}")))
     }
 
     /// Returns the future that [`Harness::spawn`] spawns, for callers that keep their tasks in a `JoinSet`.
     pub fn supervised<F: Future>(&self, name: &'static str, task: F) -> impl Future<Output = F::Output> + use<F> {
-        let (harness, mut task) = (self.clone(), Box::pin(task));
+        let harness = self.clone();
+        let mut task = Box::pin(task);
         poll_fn(move |context| harness.enter(name, || task.as_mut().poll(context)))
     }
 
@@ -186,7 +189,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_in_a_nested_task_or_thread_is_reported_to_its_own_run_only() {
-        let (failing, healthy) = (Harness::default(), Harness::default());
+        let failing = Harness::default();
+        let healthy = Harness::default();
         let nested = || Harness::current().spawn_thread("the thread", || panic!("number {}", 1));
         let thread = failing.spawn("the parent", async move { nested() }).await;
         assert!(thread.expect("no panic").expect("a thread").join().is_err());

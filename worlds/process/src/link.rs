@@ -101,7 +101,8 @@ impl Links {
         let for_thread = Arc::clone(&state);
         let thread = Harness::current().spawn_thread(PROXY, move || {
             runtime.block_on(async {
-                let (harness, (lookups, requests)) = (Harness::current(), dialler::LookupHandle::new());
+                let harness = Harness::current();
+                let (lookups, requests) = dialler::LookupHandle::new();
                 harness.spawn(PROXY, dialler::serve_lookups(Arc::clone(&for_thread), requests));
                 for (end, listener) in listeners {
                     harness.spawn(

@@ -79,7 +79,8 @@ impl LogCapture {
             let watch = watches.add(run_dir, WatchMask::CREATE).ok()?;
             Some((watches, watch))
         });
-        let (feed, stop) = (LogFeed::default(), Arc::new(AtomicBool::new(false)));
+        let feed = LogFeed::default();
+        let stop = Arc::new(AtomicBool::new(false));
         let follower = LogFollower {
             run_dir: run_dir.to_owned(),
             clock,

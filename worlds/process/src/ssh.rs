@@ -161,7 +161,8 @@ pub(crate) fn concurrently<T: Sync, R: Send>(
     items: &[T],
     each: impl Fn(&T) -> Result<R, SshError> + Sync,
 ) -> Result<Vec<R>, SshError> {
-    let (harness, each) = (&Harness::current(), &each);
+    let harness = &Harness::current();
+    let each = &each;
     thread::scope(|scope| {
         let spawn = |item| scope.spawn(move || harness.enter("the connection to an SSH host", || each(item)));
         let threads: Vec<_> = items.iter().map(spawn).collect();

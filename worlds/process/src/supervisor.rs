@@ -66,7 +66,8 @@ impl SupervisedChild {
         launch: Launch,
         directory: Option<PathBuf>,
     ) -> Result<(Self, pipe::Sender, ChildOutput), WorldError> {
-        let (program, log) = (launch.program.clone(), launch.log.clone());
+        let program = launch.program.clone();
+        let log = launch.log.clone();
         let options = SpawnOptions {
             directory,
             is_piped: true,

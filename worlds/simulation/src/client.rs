@@ -155,7 +155,8 @@ impl Client for SimClient {
             return Ok(());
         }
         if let Some((node, member)) = self.membership.member_from(self.home) {
-            (self.node, self.member) = (node, member);
+            self.node = node;
+            self.member = member;
         }
         match self.send(wire::CONNECT, Bytes::new(), within).await {
             Ok(_) => {

@@ -158,7 +158,8 @@ impl SimulationWorld {
         let lifecycles = Lifecycles::new(simulator.clone(), recorder);
         let audit = Audit::new(simulator.clone());
         simulator.listen({
-            let (lifecycles, audit) = (Arc::clone(&lifecycles), audit.clone());
+            let lifecycles = Arc::clone(&lifecycles);
+            let audit = audit.clone();
             move |recorded| {
                 lifecycles.hear(recorded);
                 audit.hear(recorded);

@@ -29,9 +29,12 @@ pub(super) async fn live(env: SimEnv, node: NodeId, settings: NodeSettings, life
     };
     let peers = PeerHandler::new(member.clone());
     env.serve({
-        let (member, env) = (member.clone(), env.clone());
+        let member = member.clone();
+        let env = env.clone();
         move |from, method, body| {
-            let (peers, member, env) = (peers.clone(), member.clone(), env.clone());
+            let peers = peers.clone();
+            let member = member.clone();
+            let env = env.clone();
             async move {
                 match from {
                     Host::Node(_) => peers.call(method, body).await.map_err(|error| match error {

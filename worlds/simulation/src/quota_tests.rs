@@ -121,10 +121,12 @@ impl Scenario<'_> {
         self.power_off(&NODES).await;
         self.power_on(&NODES).await;
         self.put(NODES[0], 1).await.expect("fits");
-        let (mut is_raised, mut raised_rounds) = (false, 0);
+        let mut is_raised = false;
+        let mut raised_rounds = 0;
         for round in 0..ROUNDS {
             let first = rng.random_range(0..3);
-            let (node, other) = (NODES[first], NODES[(first + 1) % 3]);
+            let node = NODES[first];
+            let other = NODES[(first + 1) % 3];
             match rng.random_range(0..6) {
                 0 => {
                     self.fill(node).await;

@@ -220,7 +220,8 @@ mod tests {
     /// other answers, unless an assertion in openraft's development builds ends it.
     #[test]
     fn nodes_that_answer_agree_unless_one_keeps_another_past() {
-        let (mut stopped, mut found) = (0, 0);
+        let mut stopped = 0;
+        let mut found = 0;
         for seed in 4..=9 {
             let sound = run(seed, Defects::new()).expect("runs");
             assert!(sound.agrees() && sound.findings.is_empty(), "seed {seed}: {sound:?}");

@@ -161,7 +161,8 @@ impl Scripted {
         };
         let ended = Arc::clone(&self.ended);
         self.world.boot(node, move |env| {
-            let (settings, ended) = (settings.clone(), Arc::clone(&ended));
+            let settings = settings.clone();
+            let ended = Arc::clone(&ended);
             async move {
                 let why = live(env, settings).await;
                 lock(&ended).insert(node, why);
@@ -325,7 +326,8 @@ async fn live(env: SimEnv, settings: NodeSettings) -> String {
     env.serve({
         let node = node.clone();
         move |from, method, body| {
-            let (peers, node) = (peers.clone(), node.clone());
+            let peers = peers.clone();
+            let node = node.clone();
             async move {
                 match from {
                     Host::Node(_) => peers.call(method, body).await.map_err(|error| match error {

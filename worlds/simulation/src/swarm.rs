@@ -107,7 +107,8 @@ pub fn shape(seed: u64) -> Shape {
     let keys = rng(seed, DrawPurpose::Keys).random_range(3..=12);
     // Values of several sectors in every third seed: a value within one sector is never torn.
     let values = &mut rng(seed, DrawPurpose::Values);
-    let (are_long, long) = (values.random_ratio(1, 3), values.random_range(512..=8_192));
+    let are_long = values.random_ratio(1, 3);
+    let long = values.random_range(512..=8_192);
     let value_bytes = if are_long { long } else { 0 };
     // An idle store has other problems than a busy one, and a run of it costs a third of the time.
     let rate = 10_u32 << rng(seed, DrawPurpose::Rate).random_range(0..=3);
@@ -206,28 +207,32 @@ pub fn environment(seed: u64) -> Environment {
     let losses = &mut rng(seed, DrawPurpose::Losses);
     // Each of these faults is off in half of the seeds.
     let mut ppm = |max: u32| {
-        let (is_on, ppm) = (losses.random_bool(0.5), losses.random_range(0..=max));
+        let is_on = losses.random_bool(0.5);
+        let ppm = losses.random_range(0..=max);
         if is_on { ppm } else { 0 }
     };
-    let (loss_ppm, duplication_ppm, reordering_ppm) = (ppm(20_000), ppm(50_000), ppm(50_000));
+    let loss_ppm = ppm(20_000);
+    let duplication_ppm = ppm(50_000);
+    let reordering_ppm = ppm(50_000);
     let disks = &mut rng(seed, DrawPurpose::Disks);
     let sync_max_us = disks.random_range(300..=8_000);
     let sync_tail_ppm = disks.random_range(0..=40_000);
     let points = &mut rng(seed, DrawPurpose::Points);
-    let (is_on, points_act_ppm) = (points.random_bool(0.5), points.random_range(1_000..=50_000));
+    let is_on = points.random_bool(0.5);
+    let points_act_ppm = points.random_range(1_000..=50_000);
     let clocks = &mut rng(seed, DrawPurpose::Clocks);
     // Far more than real clocks drift; heartbeats tolerate it.
-    let (is_skewed, drift_max_ppm) = (clocks.random_bool(0.5), clocks.random_range(1_000..=200_000));
-    let (is_ahead, ahead_max_ms) = (clocks.random_bool(0.5), clocks.random_range(1..=600_000));
+    let is_skewed = clocks.random_bool(0.5);
+    let drift_max_ppm = clocks.random_range(1_000..=200_000);
+    let is_ahead = clocks.random_bool(0.5);
+    let ahead_max_ms = clocks.random_range(1..=600_000);
     let log = &mut rng(seed, DrawPurpose::Log);
     // Small segments make the log start new ones all the time.
     let segment_bytes = 1 << log.random_range(12..=22_u32);
     // With frequent snapshots and a short log, nodes that lag need a snapshot.
-    let (is_short, short_count, short_kept) = (
-        log.random_bool(0.6),
-        log.random_range(10..=250),
-        log.random_range(0..=80),
-    );
+    let is_short = log.random_bool(0.6);
+    let short_count = log.random_range(10..=250);
+    let short_kept = log.random_range(0..=80);
     let (snapshot_count, entries_kept) = if is_short {
         (short_count, short_kept)
     } else {
@@ -255,7 +260,8 @@ pub fn environment(seed: u64) -> Environment {
 
 /// Returns an environment in which only the schedule's faults occur.
 pub fn calm() -> Environment {
-    let (links, disk) = (LinkSettings::default(), DiskSettings::default());
+    let links = LinkSettings::default();
+    let disk = DiskSettings::default();
     let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let ppm = |probability: f64| (probability * 1e6).round() as u32;
     Environment {

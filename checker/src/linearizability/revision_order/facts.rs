@@ -425,7 +425,8 @@ impl<'a> Facts<'a> {
 
     /// Returns true if the responses before a gap determine the whole state there, whatever fills the gaps before it.
     pub fn say_all_before(&self, gap: usize, frame: &Frame<'_>) -> bool {
-        let (before, at) = (self.gaps[gap] - 1, frame.gaps[gap].at);
+        let before = self.gaps[gap] - 1;
+        let at = frame.gaps[gap].at;
         (0..self.keys.len() as u32).all(|key| self.settled(key, before, at, true) >= self.gaps[gap - 1])
     }
 }

@@ -348,7 +348,8 @@ impl Frame<'_> {
     fn real_time(&self) -> Option<Conflict> {
         let mut before = None;
         // The latest call so far, and its entry.
-        let (mut call, mut latest) = (0, None);
+        let mut call = 0;
+        let mut latest = None;
         for &entry in &self.forced {
             let one = &self.timings[entry as usize];
             if let Some((slot, before)) = before
@@ -368,7 +369,8 @@ impl Frame<'_> {
                 });
             }
             if latest.is_none() || call < one.call {
-                (call, latest) = (one.call, Some(entry));
+                call = one.call;
+                latest = Some(entry);
             }
         }
         None

@@ -55,11 +55,14 @@ fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
     let mut is_taken = vec![false; frame.entries.len()];
     for (key, of) in (0..).zip(&facts.of) {
         // The key's value, the last revision at which it is known, and the last mod revision that was read with it.
-        let (mut value, mut since, mut seen_with) = (None, 0, None);
+        let mut value = None;
+        let mut since = 0;
+        let mut seen_with = None;
         for fact in of {
             let now = match fact.what {
                 KeyState::Changed(now) => {
-                    (value, since) = (now, fact.revision);
+                    value = now;
+                    since = fact.revision;
                     continue;
                 }
                 KeyState::Kept | KeyState::Here(None, _) => continue,

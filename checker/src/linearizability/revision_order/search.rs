@@ -145,7 +145,8 @@ impl<'a> Search<'a> {
         self.state = start.state;
         for gap in 0..self.frame.gaps.len() {
             if self.facts.makers[gap].is_some() && !self.reserve(gap, &|_| false, &mut BTreeSet::new()) {
-                let (at, revision) = (self.frame.gaps[gap].at, self.revision(gap));
+                let at = self.frame.gaps[gap].at;
+                let revision = self.revision(gap);
                 let what = Mismatch::Gap(revision);
                 return Outcome::Nothing(Some(Failure { at, what, why: None }));
             }
@@ -201,7 +202,8 @@ impl<'a> Search<'a> {
             let fills = &mut self.fills[*filler as usize];
             *fills = fills.filter(|gap| !gaps.contains(gap));
         }
-        let (begin, end) = (self.revision(gaps.start), self.revision(gaps.end));
+        let begin = self.revision(gaps.start);
+        let end = self.revision(gaps.end);
         let is_next = self.state.revision() < begin;
         let mut state = match is_next {
             true => mem::take(&mut self.state),
@@ -214,7 +216,10 @@ impl<'a> Search<'a> {
         if ended != AttemptResult::Found {
             ended = attempt.run(true, u64::MAX / 2);
         }
-        let (state, fills, wanted, failure) = (attempt.state, attempt.fills, attempt.wanted, attempt.failure);
+        let state = attempt.state;
+        let fills = attempt.fills;
+        let wanted = attempt.wanted;
+        let failure = attempt.failure;
         match ended {
             AttemptResult::Found => {
                 match is_next {
@@ -256,7 +261,8 @@ impl<'a> Search<'a> {
         }
         due.insert(index);
         let lost = self.kept.iter().zip(&self.fills).filter_map(|(need, gap)| {
-            let (need, loses) = (self.segment_of(self.needs[(*need)?].gap), self.segment_of((*gap)?));
+            let need = self.segment_of(self.needs[(*need)?].gap);
+            let loses = self.segment_of((*gap)?);
             (need != loses).then_some(loses)
         });
         due.extend(lost);

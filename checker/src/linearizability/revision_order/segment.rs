@@ -239,7 +239,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 },
                 None => mem::take(&mut self.level(gap).conflicts),
             };
-            let (at, revision) = (self.search.frame.gaps[gap].at, self.search.revision(gap));
+            let at = self.search.frame.gaps[gap].at;
+            let revision = self.search.revision(gap);
             self.fail(at, Mismatch::Gap(revision), |_| None);
             if !self.backjump(conflicts) {
                 return AttemptResult::Nothing;
@@ -258,7 +259,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let Restarts { count, since, .. } = self.restarts;
         let is_preferred = |_: &u32| Draw::new(count << 32 | next as u64).below(1 + u64::from(since)) < 2;
         let preferred = self.search.preferred.get(next).copied().flatten().filter(is_preferred);
-        let (mut needed, mut conflicts) = (RequiredChanges::default(), ConflictSet::default());
+        let mut needed = RequiredChanges::default();
+        let mut conflicts = ConflictSet::default();
         if next < self.segment.gaps.end {
             let gap = self.search.frame.gaps[next];
             needed = self.search.facts.needed(&self.state, next, &self.fills);
@@ -314,7 +316,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Returns the next choice: the preferred one or one that can resolve the failure, then unused ones, then the rest.
     fn candidate(&mut self, gap: usize) -> Option<u32> {
-        let (frame, facts) = (self.search.frame, self.search.facts);
+        let frame = self.search.frame;
+        let facts = self.search.facts;
         let fillers = facts.makers[gap].as_ref().unwrap_or(&frame.fillers);
         let begun = begun_by(frame, fillers, frame.gaps[gap].call_before);
         let level = &self.path[gap - self.segment.gaps.start];
@@ -344,7 +347,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
             next += 1;
         }
         let level = self.level(gap);
-        (level.next, level.from) = (next, Some(from));
+        level.next = next;
+        level.from = Some(from);
         level.tried.extend(found);
         found
     }
@@ -369,7 +373,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
     /// Fills a gap with an operation, and replays the entries after it.
     fn fill(&mut self, gap: usize, filler: u32) -> Result<(), ConflictSet> {
         self.search.steps += 1;
-        let (known, revision) = (self.search.facts, self.search.revision(gap));
+        let known = self.search.facts;
+        let revision = self.search.revision(gap);
         let op = &self.search.frame.acts[&filler];
         let ret = self.state.invoke(op);
         let mut changed = Vec::new();
@@ -455,7 +460,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Checks what later requests read of the revisions since the last gap.
     fn check_historical_reads(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
-        let (frame, facts) = (self.search.frame, self.search.facts);
+        let frame = self.search.frame;
+        let facts = self.search.facts;
         let begun_by = |revision| facts.past.partition_point(|past| past.revision < revision);
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
         for past in &facts.past[begun_by(begin)..begun_by(self.search.revision(next))] {
@@ -541,7 +547,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
             facts::KeyMismatch::Count { created, is_low } => (created, is_low),
         };
         // A version that is too low could be raised where the key was not changed, and one that is too high elsewhere.
-        let (search, start) = (&self.search, self.segment.gaps.start);
+        let search = &self.search;
+        let start = self.segment.gaps.start;
         let name = search.facts.keys[key as usize];
         let is_conflicting = |gap: &usize| {
             let revision = search.revision(*gap);
@@ -558,7 +565,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
             let chosen = self.path.get(gap - start).and_then(|level| level.chosen);
             let txn = chosen.and_then(|chosen| self.search.frame.act(chosen));
             if let Some(txn) = txn.filter(|txn| !txn.is_unconditional()) {
-                let (before, at) = (self.search.revision(gap) - 1, self.search.frame.gaps[gap].at);
+                let before = self.search.revision(gap) - 1;
+                let at = self.search.frame.gaps[gap].at;
                 let keys = self.decisive_keys(Some(txn), before, true);
                 conflicts.extend(self.conflicts(&keys, gap, before, at));
             }
@@ -575,7 +583,8 @@ impl<'s, 'a> Attempt<'s, 'a> {
         revision: u64,
         position: usize,
     ) -> ConflictSet {
-        let (search, start) = (&self.search, self.segment.gaps.start);
+        let search = &self.search;
+        let start = self.segment.gaps.start;
         let name = search.facts.keys[key as usize];
         let was_there = self
             .state
@@ -627,7 +636,9 @@ impl<'s, 'a> Attempt<'s, 'a> {
     /// Returns the gaps of this segment before `next` that affect these keys at a revision, as far as answers before a
     /// position do not determine them. With each key comes the part of its state that matters.
     fn conflicts(&mut self, keys: &[(u32, KeyAspect)], next: usize, revision: u64, position: usize) -> ConflictSet {
-        let (frame, facts, start) = (self.search.frame, self.search.facts, self.segment.gaps.start);
+        let frame = self.search.frame;
+        let facts = self.search.facts;
+        let start = self.segment.gaps.start;
         // By key: the last revision at which answers determine it, the one at which it matters, and what of it matters.
         let mut open: BTreeMap<u32, (u64, u64, KeyAspect)> = BTreeMap::new();
         let require =

@@ -265,7 +265,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// `leading` is true, then the others.
     fn descend_by_required(&mut self, mut leading: bool, mut below: u32) -> bool {
         let top = self.path.len() - 1;
-        let (base, value) = (self.path[top].state.clone(), self.path[top].value);
+        let base = self.path[top].state.clone();
+        let value = self.path[top].value;
         let awaited = self.awaited_value(value);
         leading &= awaited != NONE;
         loop {

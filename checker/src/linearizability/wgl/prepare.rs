@@ -109,7 +109,8 @@ impl IndexedPartition {
         let mut numbers = ValueNumbering::default();
         let initial = numbers.of(&initial::<S>(&partition.entries).value());
         let mut known = true;
-        let (mut any_but_one, mut grows) = (false, false);
+        let mut any_but_one = false;
+        let mut grows = false;
         let mut required = Vec::with_capacity(partition.entries.len());
         let mut unknown: Vec<IndeterminateClass> = Vec::new();
         let mut compared: Vec<u32> = Vec::new();

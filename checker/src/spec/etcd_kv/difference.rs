@@ -14,7 +14,8 @@ impl EtcdKv {
         match (&now.txn, self.refusal(txn, 0)) {
             (_, Some(refusal)) => Some(self.should_refuse(txn, refusal)),
             (Some(txn_now), _) => txn_difference(txn, txn_now, seen).or_else(|| {
-                let (now, seen) = (now.revision?, ret.revision?);
+                let now = now.revision?;
+                let seen = ret.revision?;
                 (now != seen).then(|| format!("the revision should be {now}, not {seen}"))
             }),
             _ => None,

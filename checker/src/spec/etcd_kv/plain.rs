@@ -10,7 +10,8 @@ use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, Version, fits};
 impl EtcdKv {
     /// Applies `op` and returns whether `ret` fits, if it is of this kind; otherwise does nothing and returns none.
     pub(super) fn plain_step(&mut self, op: &Op, ret: &Ret) -> Option<bool> {
-        let (txn, response) = (op.txn()?, ret.txn.as_ref().filter(|response| response.succeeded)?);
+        let txn = op.txn()?;
+        let response = ret.txn.as_ref().filter(|response| response.succeeded)?;
         let ([], [request], [answer]) = (&txn.compares[..], &txn.then[..], &response.answers[..]) else {
             return None;
         };
@@ -148,7 +149,8 @@ mod tests {
                 let op = op(&mut draw);
                 let mut ret = etcd.clone().invoke(&op);
                 spoil(&mut draw, &mut ret);
-                let (mut quick, mut slow) = (etcd.clone(), etcd.clone());
+                let mut quick = etcd.clone();
+                let mut slow = etcd.clone();
                 let fits = slow.step_by_answer(&op, &ret);
                 match quick.plain_step(&op, &ret) {
                     Some(quick_fits) => {

@@ -137,7 +137,8 @@ impl Txn {
             ..Self::default()
         };
         if may_hold && !compares.is_empty() {
-            (reduced.compares, reduced.otherwise) = (compares, branch(&self.otherwise));
+            reduced.compares = compares;
+            reduced.otherwise = branch(&self.otherwise);
         }
         reduced
     }
@@ -167,7 +168,8 @@ type Span<'a> = (&'a Key, Option<&'a Key>);
 /// earlier one has put. An end that means all keys is compared like any other name here, so such a delete never
 /// conflicts with a put.
 fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
-    let (mut puts, mut deletes) = (BTreeSet::new(), Vec::new());
+    let mut puts = BTreeSet::new();
+    let mut deletes = Vec::new();
     for request in requests {
         if let Request::Delete { key, end } = request {
             deletes.push((key, end.as_ref()));
@@ -181,7 +183,8 @@ fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
     };
     for request in requests {
         if let Request::Txn(txn) = request {
-            let (then, otherwise) = (changes(&txn.then)?, changes(&txn.otherwise)?);
+            let then = changes(&txn.then)?;
+            let otherwise = changes(&txn.otherwise)?;
             for key in &then.0 | &otherwise.0 {
                 if is_deleted(&deletes, key) || !puts.insert(key) {
                     return None;

@@ -158,7 +158,8 @@ impl Txn {
 
     /// Returns the keys and ranges that the transaction or a nested one requests or compares.
     pub(crate) fn spans(&self) -> Vec<(&Key, Option<&Key>)> {
-        let (mut spans, mut compared) = (Vec::new(), Vec::new());
+        let mut spans = Vec::new();
+        let mut compared = Vec::new();
         self.visit(&mut |request| spans.extend(request.keys()), &mut |compare| {
             compared.push((&compare.key.first, compare.key.end.as_ref()))
         });

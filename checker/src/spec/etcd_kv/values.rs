@@ -19,7 +19,9 @@ pub struct Values<const LOCAL: bool>(BTreeMap<Key, Value>);
 /// txn that compares revisions.
 fn can_be_erased(op: &Op, ret: Option<&Ret>) -> bool {
     let Op::Txn(txn) = op else { return false };
-    let (mut has_lease, mut is_nested, mut names_revisions) = (false, false, false);
+    let mut has_lease = false;
+    let mut is_nested = false;
+    let mut names_revisions = false;
     txn.visit(
         &mut |request| match request {
             // Null stands for an absent key here.
@@ -90,13 +92,15 @@ fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
     let says_nothing =
         |request: &Request| matches!(request, Request::Range(range) if range.revision != 0 || range.serializable);
     if requests.iter().any(says_nothing) {
-        let (all, answers) = (std::mem::take(requests), std::mem::take(&mut ret.answers));
+        let all = std::mem::take(requests);
+        let answers = std::mem::take(&mut ret.answers);
         let said = all
             .into_iter()
             .zip(answers)
             .filter(|(request, _)| !says_nothing(request));
         let (kept, answers): (Vec<_>, Vec<_>) = said.unzip();
-        (*requests, ret.answers) = (kept.into(), answers.into());
+        *requests = kept.into();
+        ret.answers = answers.into();
     }
     ret.answers.iter_mut().for_each(erase_answer);
     (txn, Some(ret))
@@ -104,7 +108,10 @@ fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
 
 fn erase_answer(answer: &mut Answer) {
     let erase = |kv: &mut Kv| {
-        (kv.modified, kv.created, kv.version, kv.lease) = (None, None, None, None);
+        kv.modified = None;
+        kv.created = None;
+        kv.version = None;
+        kv.lease = None;
     };
     match answer {
         Answer::Range { kvs, .. } => kvs.iter_mut().for_each(erase),

@@ -32,10 +32,12 @@ pub(super) struct Chains {
 impl Chains {
     /// Links the versions. Fails with two transactions that both replaced the same version: a lost update.
     pub(super) fn new(accesses: &Accesses) -> Result<Self, [u32; 2]> {
-        let (written, nodes) = (accesses.version_count(), accesses.nodes());
+        let written = accesses.version_count();
+        let nodes = accesses.nodes();
         let count = written + accesses.keys();
         let mut writers = vec![INITIAL; count];
-        let (mut next, mut is_first) = (vec![NONE; count], vec![true; count]);
+        let mut next = vec![NONE; count];
+        let mut is_first = vec![true; count];
         let mut reads = Vec::new();
         for node in nodes.clone() {
             for (version, _) in accesses.versions(node) {
@@ -65,13 +67,16 @@ impl Chains {
             chain_of: Vec::new(),
             last: Vec::new(),
         };
-        let (mut chain_of, mut last) = (vec![NONE; count], vec![NONE; count]);
+        let mut chain_of = vec![NONE; count];
+        let mut last = vec![NONE; count];
         for chain in (0..count as u32).filter(|version| is_first[*version as usize]) {
             for version in chains.versions(chain) {
-                (chain_of[version as usize], last[chain as usize]) = (chain, version);
+                chain_of[version as usize] = chain;
+                last[chain as usize] = version;
             }
         }
-        (chains.chain_of, chains.last) = (chain_of, last);
+        chains.chain_of = chain_of;
+        chains.last = last;
         Ok(chains)
     }
 
@@ -85,7 +90,8 @@ impl Chains {
     /// Adds the edges that hold in every version order.
     pub(super) fn known_edges(&self, accesses: &Accesses, states: &States, edges: &mut Vec<(u32, u32)>) {
         for version in 0..self.writers.len() as u32 {
-            let (writer, next) = (self.writers[version as usize], self.next[version as usize]);
+            let writer = self.writers[version as usize];
+            let next = self.next[version as usize];
             let replacer = self.writers.get(next as usize).copied();
             for &reader in self.readers.get(version) {
                 if writer != INITIAL {
@@ -99,7 +105,8 @@ impl Chains {
         // The chain of the initial value precedes all others. Two hubs per key keep the number of edges linear.
         let last_initial = |key: u32| self.last[accesses.version_count() + key as usize];
         for key in 0..accesses.keys() as u32 {
-            let (last, [all_read, all_written]) = (last_initial(key), states.chain_end_states(key));
+            let last = last_initial(key);
+            let [all_read, all_written] = states.chain_end_states(key);
             let readers = self.readers.get(last).iter();
             edges.extend(readers.map(|reader| (states.begin(*reader), all_read)));
             let writer = Some(self.writers[last as usize]).filter(|writer| *writer != INITIAL);
@@ -108,7 +115,8 @@ impl Chains {
         for node in accesses.nodes() {
             let blind = accesses.versions(node);
             for (_, key) in blind.filter(|(version, _)| self.chain_of[*version as usize] == *version) {
-                let (last, [all_read, all_written]) = (last_initial(key), states.chain_end_states(key));
+                let last = last_initial(key);
+                let [all_read, all_written] = states.chain_end_states(key);
                 if !self.readers.get(last).is_empty() {
                     edges.push((all_read, states.commit(node)));
                 }

@@ -70,7 +70,8 @@ impl Clauses {
     /// Assigns the literals that the clauses require now that `literal` holds. Returns a clause that is false, if any.
     pub(super) fn propagate(&mut self, literal: Literal) -> Option<ClauseId> {
         let falsified = literal ^ 1;
-        let (mut watchers, mut conflict) = (mem::take(&mut self.watchers[falsified as usize]), None);
+        let mut watchers = mem::take(&mut self.watchers[falsified as usize]);
+        let mut conflict = None;
         self.steps += watchers.len() as u64;
         watchers.retain(|&id| {
             let literals = &mut self.clauses[id as usize].literals;
@@ -100,13 +101,17 @@ impl Clauses {
     /// Learns from a false clause, undoes the decisions that led to it, and assigns the literal that now follows.
     /// Returns the literals that were undone; `None` if the conflict depends on no decision.
     pub(super) fn learn(&mut self, conflict: ClauseId) -> Option<Vec<Literal>> {
-        let (level, id) = (self.decisions.len() as u32, self.clauses.len() as ClauseId);
+        let level = self.decisions.len() as u32;
+        let id = self.clauses.len() as ClauseId;
         if level == 0 {
             return None;
         }
         // Replaces literals of the last decision's level by their reasons, newest first, until only one is left.
-        let (mut literals, mut premises) = (Vec::new(), Vec::new());
-        let (mut reason, mut at, mut unresolved) = (conflict, self.trail.len(), 0);
+        let mut literals = Vec::new();
+        let mut premises = Vec::new();
+        let mut reason = conflict;
+        let mut at = self.trail.len();
+        let mut unresolved = 0;
         let implied = loop {
             premises.push(reason);
             for &literal in &self.clauses[reason as usize].literals {
@@ -147,7 +152,8 @@ impl Clauses {
 
     /// Returns the clauses that a final conflict was derived from, including itself.
     pub(super) fn premises(&self, conflict: ClauseId) -> Vec<ClauseId> {
-        let (mut found, mut is_found) = (Vec::new(), vec![false; self.clauses.len()]);
+        let mut found = Vec::new();
+        let mut is_found = vec![false; self.clauses.len()];
         let mut open = vec![conflict];
         while let Some(id) = open.pop() {
             if mem::replace(&mut is_found[id as usize], true) {

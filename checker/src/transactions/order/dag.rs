@@ -59,7 +59,8 @@ impl OrderedDag {
         let mut waits: Vec<u32> = states.clone().map(|state| backward.get(state).len() as u32).collect();
         let entry = |state: u32| Reverse((priority(state), state));
         let mut ready: BinaryHeap<_> = states.filter(|state| waits[*state as usize] == 0).map(entry).collect();
-        let (mut order, mut positions) = (Vec::with_capacity(count), vec![NONE; count]);
+        let mut order = Vec::with_capacity(count);
+        let mut positions = vec![NONE; count];
         while let Some(Reverse((_, state))) = ready.pop() {
             positions[state as usize] = order.len() as u32;
             order.push(state);
@@ -165,7 +166,8 @@ impl OrderedDag {
     ) -> usize {
         let mut over_fixed: VecDeque<_> = starts.iter().map(|start| (*start, NONE, FIXED)).collect();
         let mut over_added = VecDeque::new();
-        let (reached, searches) = (&mut self.reached[direction], self.searches);
+        let reached = &mut self.reached[direction];
+        let searches = self.searches;
         let is_between = |state: u32| (low..=high).contains(&self.positions[state as usize]);
         let mut count = 0;
         while count < count_max
@@ -215,7 +217,8 @@ impl OrderedDag {
 /// backward must repeat a state.
 fn cycle_among_waiting(backward: &Groups<u32>, waits: &[u32]) -> LabeledCycle {
     let is_waiting = |state: &u32| waits[*state as usize] > 0;
-    let (mut path, mut indexes) = (Vec::new(), vec![NONE; waits.len()]);
+    let mut path = Vec::new();
+    let mut indexes = vec![NONE; waits.len()];
     let mut next = (0..waits.len() as u32).find(is_waiting);
     while let Some(state) = next.filter(|state| indexes[*state as usize] == NONE) {
         indexes[state as usize] = path.len() as u32;

@@ -138,9 +138,11 @@ struct Polygraph<'a> {
 impl Polygraph<'_> {
     /// Returns the edges that put one chain before another, as two groups of sources, each with its target.
     fn edges(&self, [earlier, later]: [u32; 2]) -> [(Vec<u32>, u32); 2] {
-        let (chains, states) = (&self.chains, &self.states);
+        let chains = &self.chains;
+        let states = &self.states;
         let last = chains.last[earlier as usize];
-        let (old, new) = (chains.writers[last as usize], chains.writers[later as usize]);
+        let old = chains.writers[last as usize];
+        let new = chains.writers[later as usize];
         let readers = chains.readers.get(last).iter().map(|reader| states.begin(*reader));
         [
             (readers.collect(), states.commit(new)),
@@ -151,7 +153,9 @@ impl Polygraph<'_> {
     /// Returns the transactions on these cycles, and all that their edges depend on. `pairs` are the variables.
     fn refutation<'c>(&self, cycles: impl IntoIterator<Item = &'c LabeledCycle>, pairs: &[[u32; 2]]) -> Refutation {
         let states = &self.states;
-        let (mut nodes, mut chains, mut anti_dependencies) = (BTreeSet::new(), BTreeSet::new(), 0);
+        let mut nodes = BTreeSet::new();
+        let mut chains = BTreeSet::new();
+        let mut anti_dependencies = 0;
         for cycle in cycles {
             for &(state, label) in cycle {
                 nodes.extend(states.node(state));
@@ -314,7 +318,8 @@ struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     fn new(problem: &'a Polygraph<'a>) -> Self {
-        let (written, keys) = (problem.accesses.version_count(), problem.accesses.keys());
+        let written = problem.accesses.version_count();
+        let keys = problem.accesses.keys();
         let readers = |version| problem.chains.readers.get(version).len() as u32;
         Self {
             problem,
@@ -352,9 +357,11 @@ impl<'a> Replay<'a> {
             states,
         } = self.problem;
         let node = states.node(state)?;
-        let (begins, commits) = (state == states.begin(node), state == states.commit(node));
+        let begins = state == states.begin(node);
+        let commits = state == states.commit(node);
         let overlap = accesses.versions(node).find_map(|(version, key)| {
-            let (current, is_blind) = (self.current[key as usize], chains.chain_of[version as usize] == version);
+            let current = self.current[key as usize];
+            let is_blind = chains.chain_of[version as usize] == version;
             // The known edges put all other readers of a version before the transaction that continues its chain.
             let unread = (commits && is_blind && self.unread[current as usize] > 0).then_some(current);
             Some([self.pending[key as usize].filter(|_| begins).or(unread)?, version])
@@ -381,7 +388,8 @@ impl<'a> Replay<'a> {
             states,
         } = self.problem;
         let Some(node) = states.node(state) else { return };
-        let (begins, commits) = (state == states.begin(node), state == states.commit(node));
+        let begins = state == states.begin(node);
+        let commits = state == states.commit(node);
         for &version in if begins { chains.reads.get(node) } else { &[] } {
             self.unread[version as usize] += 1;
         }

@@ -33,7 +33,8 @@ pub(super) fn visible_writes(
     })?;
     // A cycle must go back over every position that it spans, so it lies within one stretch of the order that such
     // edges cover without a gap. Only there do the edges that agree with the order matter.
-    let (mut floors, mut stretch) = (Vec::with_capacity(back_from.len()), 0..0);
+    let mut floors = Vec::with_capacity(back_from.len());
+    let mut stretch = 0..0;
     for (rank, highest) in (0..).zip(back_from) {
         if highest > 0 {
             let start = if stretch.contains(&rank) { stretch.start } else { rank };
@@ -96,7 +97,8 @@ impl<'a> ClockPass<'a> {
     ) -> Self {
         let accesses = visibility.accesses;
         // By write, in the order of `writers`: the rank of the last reader for which it is the first above the floor.
-        let (mut queries, mut last_readers) = (Vec::new(), vec![0; accesses.version_count()]);
+        let mut queries = Vec::new();
+        let mut last_readers = vec![0; accesses.version_count()];
         for (rank, &reader) in (1..).zip(&ranks.order) {
             for &(key, source) in accesses.reads(reader) {
                 let Some(floor) = floor_of(ranks.of(source)) else {
@@ -114,7 +116,8 @@ impl<'a> ClockPass<'a> {
                 }
             }
         }
-        let (mut needed_until, mut writes) = (vec![0; ranks.order.len() + 1], Vec::new());
+        let mut needed_until = vec![0; ranks.order.len() + 1];
+        let mut writes = Vec::new();
         for key in 0..writers.len() as u32 {
             let mut until = 0;
             for (&writer, &reader) in writers.get(key).iter().zip(&last_readers[writers.offset(key)..]) {
@@ -135,7 +138,8 @@ impl<'a> ClockPass<'a> {
         let runs = Groups::new(accesses.keys(), || {
             let runs = writes.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1));
             runs.scan(0, |next, run| {
-                let ((key, column, _), begin) = (run[0], *next);
+                let (key, column, _) = run[0];
+                let begin = *next;
                 *next += run.len() as u32;
                 Some((
                     key,
@@ -191,7 +195,8 @@ impl<'a> ClockPass<'a> {
             Some(_) => accesses.version(key, source).map(row_of_version),
             None => Some(source),
         };
-        let (mut queries, mut candidates) = (self.queries.iter().peekable(), Vec::new());
+        let mut queries = self.queries.iter().peekable();
+        let mut candidates = Vec::new();
         for (rank, &node) in (1..).zip(&self.ranks.order) {
             let sources = accesses.reads(node).iter().copied().filter_map(row_shown_by);
             clocks.join(node, sources.chain(session_before[node as usize]));
@@ -234,7 +239,8 @@ impl<'a> ClockPass<'a> {
                 INITIAL => 0,
                 source => clocks.get(source, run.column),
             };
-            let (floor, visible) = (query.floor.max(seen_by_source), clocks.get(query.reader, run.column));
+            let floor = query.floor.max(seen_by_source);
+            let visible = clocks.get(query.reader, run.column);
             if visible > floor {
                 let ranks = &self.column_writers[run.begin as usize..run.end as usize];
                 let last = ranks[..ranks.partition_point(|rank| *rank <= visible)].last();

@@ -215,7 +215,8 @@ impl Session {
     }
 
     async fn begin_and_perform(&mut self, kind: &str, request: &Body) -> Result<Body, Abort> {
-        let (plan, mut level) = (Arc::clone(&self.plan), self.plan.level);
+        let plan = Arc::clone(&self.plan);
+        let mut level = self.plan.level;
         if self.is_on_replica || kind == "ready" {
             level = level.min(self.dialect.replica_level_max);
         }
@@ -239,7 +240,8 @@ impl Session {
 
         // The last reads of a run overlap even if its workload did not.
         let _open = (!is_read_only(kind, request) && kind != "ready").then(|| plan.overlaps.begin());
-        let (ok, field) = (Body::of_type(&format!("{kind}_ok")), |name| request.get(name));
+        let ok = Body::of_type(&format!("{kind}_ok"));
+        let field = |name| request.get(name);
         match (plan.workload.as_str(), kind) {
             (_, "ready" | "setup") => {}
             ("append" | "rw-register", "txn") => {
@@ -453,7 +455,8 @@ impl Session {
 
     /// Returns one line for each row of the tables.
     async fn rows(&mut self) -> Result<Vec<String>, SqlError> {
-        let (plan, mut lines) = (Arc::clone(&self.plan), Vec::new());
+        let plan = Arc::clone(&self.plan);
+        let mut lines = Vec::new();
         let columns = if plan.workload == "set" { "val" } else { "id, val" };
         for table in plan.tables.iter().chain(&plan.range_tables) {
             let rows = self.query(format!("SELECT {columns} FROM {table}")).await?.rows;

@@ -10,14 +10,16 @@ const DEPTH_MAX: usize = 8;
 pub(super) fn row(text: &[u8], is_json: bool, stack: &mut Vec<Edn>) -> Option<(Edn, usize)> {
     let text = &text[..text.len().min(super::ROW_VALUES_MAX.min(super::TOKEN_BYTES_MAX))];
     // For each open collection, its closing bracket and the length of the stack at its beginning.
-    let (mut open, mut depth) = ([(0, 0); DEPTH_MAX], 0);
+    let mut open = [(0, 0); DEPTH_MAX];
+    let mut depth = 0;
     let mut at = 0;
     stack.clear();
     if text.first() != Some(&b'{') {
         return None;
     }
     loop {
-        let (begin, byte) = (at, *text.get(at)?);
+        let begin = at;
+        let byte = *text.get(at)?;
         at += 1;
         match byte {
             b' ' | b',' => {}

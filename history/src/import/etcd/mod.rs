@@ -577,7 +577,9 @@ mod tests {
             let revision = operation
                 .revision
                 .map_or_else(String::new, |revision| format!(" @{revision}"));
-            let (function, input, output) = (&operation.function, &operation.input, &operation.output);
+            let function = &operation.function;
+            let input = &operation.input;
+            let output = &operation.output;
             format!("{function} {input} {:?} {output}{revision}", operation.ending)
         };
         pair(events).expect("importers pair").into_iter().map(one).collect()

@@ -33,7 +33,9 @@ impl<R: BufRead> Objects<R> {
     pub fn next(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
         text.clear();
         let mut begun = 0;
-        let (mut depth, mut is_text, mut is_escaped) = (0usize, false, false);
+        let mut depth = 0usize;
+        let mut is_text = false;
+        let mut is_escaped = false;
         loop {
             let there = self.source.fill_buf()?;
             if there.is_empty() {
@@ -64,7 +66,8 @@ impl<R: BufRead> Objects<R> {
                     _ => {}
                 }
                 if depth == 0 {
-                    (until, is_whole) = (index + 1, true);
+                    until = index + 1;
+                    is_whole = true;
                     break;
                 }
             }

@@ -9,7 +9,9 @@ impl WatchEvent {
     /// Converts an event to the flat form. Until 2023, it contained an operation.
     pub fn flat(mut self) -> Self {
         if let Some(op) = self.op.take() {
-            (self.r#type, self.key, self.value) = (op.r#type, op.key, op.value);
+            self.r#type = op.r#type;
+            self.key = op.key;
+            self.value = op.value;
         }
         self
     }
@@ -18,7 +20,8 @@ impl WatchEvent {
 /// Converts a watch with all its responses to one operation, on its own stream.
 pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>) -> Result<RecordedOperation, String> {
     let times = || responses.iter().map(|response| response.time);
-    let (call, end) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
+    let call = times().min().unwrap_or(0);
+    let end = times().max().unwrap_or(0);
     // A watch without a revision starts at the one at which it is created, which is not recorded. It cannot have missed
     // anything before its first event.
     let first = responses.iter().find_map(|response| match &response.events {

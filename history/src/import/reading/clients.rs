@@ -71,7 +71,8 @@ impl Clients {
 
     /// Returns an unused number under which `client` continues.
     pub fn next_for(&mut self, client: u32) -> u32 {
-        let (number, origin) = (self.next(), self.origins.get(&client).copied());
+        let number = self.next();
+        let origin = self.origins.get(&client).copied();
         self.origins.insert(number, origin.unwrap_or(client));
         number
     }

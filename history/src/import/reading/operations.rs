@@ -180,7 +180,8 @@ pub(super) fn read(
         if is_client_invocation && head.is_final != is_final && (head.is_final || row.key.is_some()) {
             is_final = head.is_final;
             let phase = if is_final { Phase::FinalReads } else { Phase::Safety };
-            let (seq, time_ns) = (pairing.seq, pairing.time_of(&row));
+            let seq = pairing.seq;
+            let time_ns = pairing.time_of(&row);
             pairing.seq.0 += 1;
             each.put(Event::Phase(PhaseEvent { seq, time_ns, phase }), at)
                 .map_err(|what| RowError { at, what })?;
@@ -244,7 +245,8 @@ impl PairingState<'_> {
 
     /// Appends the events of a row: one, unless it belongs to the nemesis.
     fn row(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
-        let (seq, time_ns) = (self.seq, self.time_of(&row));
+        let seq = self.seq;
+        let time_ns = self.time_of(&row);
         let Who::Number(client) = row.who else {
             events.extend(self.faults.read(row, seq, time_ns));
             return Ok(());
@@ -343,7 +345,8 @@ impl Times {
     /// calendar times are recognised by their size, in any unit, and by their small range.
     fn of(times: impl Iterator<Item = Option<i64>> + Clone) -> Self {
         const WEEK_SECONDS: i64 = 7 * 24 * 3_600;
-        let (earliest, latest) = (times.clone().min().flatten(), times.max().flatten());
+        let earliest = times.clone().min().flatten();
+        let latest = times.max().flatten();
         // Between 2001 and 2065.
         let is_date = |unit: &i64| {
             earliest.zip(latest).is_some_and(|(earliest, latest)| {

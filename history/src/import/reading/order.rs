@@ -286,7 +286,8 @@ pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> 
     let mut busy: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
     let mut is_over = vec![false; marks.len()];
     for &position in &order {
-        let (at, mark) = (position as usize, &marks[position as usize]);
+        let at = position as usize;
+        let mark = &marks[position as usize];
         if mark.is_end {
             is_over[at] = true;
             continue;

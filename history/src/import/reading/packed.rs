@@ -142,7 +142,8 @@ pub(in super::super) fn open_list(out: &mut Vec<u8>) -> usize {
 #[inline]
 pub(in super::super) fn close_list(out: &mut [u8], header: usize, length: usize) -> Option<()> {
     let head = (length as u64) << TAG_BITS | tag::LIST;
-    (out[header], out[header + 1]) = (head as u8 | 0x80, (head >> 7) as u8);
+    out[header] = head as u8 | 0x80;
+    out[header + 1] = (head >> 7) as u8;
     (length <= OPEN_LENGTH_MAX).then_some(())
 }
 

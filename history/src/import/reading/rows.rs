@@ -275,7 +275,8 @@ impl Rows {
             return None;
         }
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let (line, column) = (cursor.number() as usize, cursor.number() as usize);
+        let line = cursor.number() as usize;
+        let column = cursor.number() as usize;
         cursor.take(2);
         let row = Row {
             at: Position { line, column },

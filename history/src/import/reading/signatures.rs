@@ -65,10 +65,8 @@ impl Evidence {
     fn infer(&self, function: &str) -> (ValueUse, Option<ValueUse>) {
         let lowercase = function.to_ascii_lowercase();
         let name = usual_name(function).unwrap_or(&lowercase);
-        let (takes, returns) = (
-            is_write(name) || TAKE_A_VALUE.contains(&name),
-            RETURN_A_VALUE.contains(&name),
-        );
+        let takes = is_write(name) || TAKE_A_VALUE.contains(&name);
+        let returns = RETURN_A_VALUE.contains(&name);
         match self.has_one_value {
             true if takes => (ValueUse::Input, None),
             true if returns => (ValueUse::Output, None),

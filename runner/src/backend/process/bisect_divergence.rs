@@ -101,7 +101,8 @@ pub async fn narrow_with(
 fn candidates(events: &[Event], agreed: Duration, difference: &Difference) -> Vec<NodeRequest> {
     let operations = tribunal_history::operation::pair(events).unwrap_or_default();
     // A request that ended just before the comparison may not have reached all members.
-    let (from, to) = (nanos(agreed.saturating_sub(ANSWER_WITHIN / 2)), nanos(difference.seen));
+    let from = nanos(agreed.saturating_sub(ANSWER_WITHIN / 2));
+    let to = nanos(difference.seen);
     let mut ended: Vec<&Operation> = operations
         .iter()
         .filter(|operation| operation.completed_ns.is_some_and(|end| from <= end && end <= to))
@@ -316,7 +317,8 @@ impl FreshCluster {
         let (function, input) = recorded::input(&request.1);
         let [invoked, completed] = [Seq(self.seq), Seq(self.seq + 1)];
         let [invoked_ns, completed_ns] = [invoked, completed].map(untimed);
-        let (completed, completed_ns) = (Some(completed), Some(completed_ns));
+        let completed = Some(completed);
+        let completed_ns = Some(completed_ns);
         self.seq += 2;
         let answer = self.send(request).await;
         let header = answer.as_ref().ok().and_then(Response::header).copied();

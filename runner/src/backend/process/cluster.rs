@@ -33,7 +33,9 @@ use crate::support::threads::blocking;
 
 /// Does everything between the start and the end of the cluster.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {
-    let (spec, dir, mut seen) = (run.spec, run.dir.path(), Observations::default());
+    let spec = run.spec;
+    let dir = run.dir.path();
+    let mut seen = Observations::default();
     run.progress.stage(Stage::Start);
     let config = ClusterConfig {
         heartbeat: spec.cluster.heartbeat,
@@ -182,7 +184,8 @@ async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
 
 /// Sends the requests of the run again, to find the one that made the replicas diverge.
 pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observations) -> Option<MinimalRepro> {
-    let (dir, agreement) = (run.dir.path(), seen.agreement.as_ref()?);
+    let dir = run.dir.path();
+    let agreement = seen.agreement.as_ref()?;
     let isolates_divergence =
         run.spec.clients.workload.profile().isolates_divergence && !run.spec.config.skips_narrowing;
     // The checks read the history next, and report it if that fails.
@@ -238,7 +241,8 @@ impl World for TestWorld<'_> {
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
-        let (world, node) = (&self.world, Node::of(self.cluster, node));
+        let world = &self.world;
+        let node = Node::of(self.cluster, node);
         let workload = self.spec.clients.workload.name();
         let client = self.spec.clients.factory.client(&ClientContext {
             world,

@@ -72,7 +72,8 @@ pub(super) fn runs_collide(system: &System) -> bool {
 
 /// Inspects this machine.
 fn local(requested: Option<NetworkMode>) -> anyhow::Result<Hosts> {
-    let (mut network, mut network_fallback) = (requested, None);
+    let mut network = requested;
+    let mut network_fallback = None;
     if requested.is_some_and(|mode| mode != NetworkMode::Proxy) {
         network = Some(NetworkMode::Private);
         if let Err(error) = try_private_network(&helper::path()) {

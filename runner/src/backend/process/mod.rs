@@ -74,7 +74,8 @@ impl Driver for System {
             return Ok(Extensions::default());
         };
         file.require_installed()?;
-        let (extensions, details) = (Extensions::load(file, registry)?, file.details()?);
+        let extensions = Extensions::load(file, registry)?;
+        let details = file.details()?;
         extensions.register(registry);
         let own = extensions.workload_names().next();
         let workload = file.functions_by_name().first().map(|(name, _)| *name).or(own);
@@ -119,7 +120,8 @@ impl Driver for System {
             };
             capabilities.missing_faults.insert(kind, error);
         }
-        let (defaults, unfair) = (&mut capabilities.defaults, &mut capabilities.unfair_faults);
+        let defaults = &mut capabilities.defaults;
+        let unfair = &mut capabilities.unfair_faults;
         match self {
             Self::Builtin(_) => defaults.disk = Some(DiskMode::Volatile.name()),
             // etcd takes a truncated log for one that a crash tore, and forgets writes that it had acknowledged.
@@ -286,7 +288,8 @@ fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
     };
     traits.replica_comparison = ReplicaComparison::Never;
     if let Nodes::Running(_) = file.nodes {
-        (traits.disk, traits.may_hold_old_data) = (DiskModel::Unknown, true);
+        traits.disk = DiskModel::Unknown;
+        traits.may_hold_old_data = true;
     }
     if let Some(ApiSettings { api, options, .. }) = details.api {
         traits.use_client(ClientChoice { api, options });

@@ -17,7 +17,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Awaits the start of a cluster, and passes the steps that take long to `notice`.
 pub(crate) async fn with_notices<T>(start: impl Future<Output = T>, notice: impl Fn(&str)) -> T {
     let harness = Harness::current();
-    let (mut start, mut notices) = (std::pin::pin!(harness.scope(start)), StartNotices::default());
+    let mut start = std::pin::pin!(harness.scope(start));
+    let mut notices = StartNotices::default();
     loop {
         if let Some(output) = within(POLL_INTERVAL, start.as_mut()).await {
             return output;
@@ -46,7 +47,8 @@ impl StartNotices {
         };
         let is_due = self.since_last >= interval || step.has_failed && !self.has_shown_failure;
         if is_due {
-            (self.last, self.since_last) = (step.description.clone(), Duration::ZERO);
+            self.last = step.description.clone();
+            self.since_last = Duration::ZERO;
             self.has_shown_failure |= step.has_failed;
         }
         is_due

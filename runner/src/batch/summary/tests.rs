@@ -229,7 +229,8 @@ fn of_toy(plan: &mut CampaignPlan, path: &str, id: &str, baseline: Option<&Campa
 #[test]
 fn a_failure_stays_known_when_faults_are_added_or_the_system_file_moves() {
     use FailureStatus::{Gone, Known, New};
-    let (stale, plan) = ("linearizable/stale-read/read/kill", &mut plan(&[]));
+    let stale = "linearizable/stale-read/read/kill";
+    let plan = &mut plan(&[]);
     let first = of_toy(plan, "toy/store.toml", stale, None);
     for (path, id, expected) in [
         (

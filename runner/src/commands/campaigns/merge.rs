@@ -90,7 +90,8 @@ impl Shards {
     /// # Errors
     /// Returns an error if none of them belongs to a campaign.
     pub fn find(directories: &[PathBuf]) -> anyhow::Result<Self> {
-        let (mut parts, mut problems) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut problems = Vec::new();
         for path in directories {
             match load_plan(path) {
                 Ok(plan) => parts.push((path.clone(), plan)),

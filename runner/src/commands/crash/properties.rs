@@ -311,7 +311,8 @@ pub(super) fn total<'a>(kinds: impl Iterator<Item = &'a KindCoverage>) -> KindCo
 }
 
 fn counts(kind: &KindCoverage) -> String {
-    let (tried, points) = (grouped(kind.points_tried), grouped(kind.points));
+    let tried = grouped(kind.points_tried);
+    let points = grouped(kind.points);
     format!(
         "{tried} of {points} points, {} of {} states",
         grouped(kind.states_tried),

@@ -100,7 +100,8 @@ pub(super) fn write(
         .map(|finding| finding.crashes.clone())
         .unwrap_or_default();
     draft.operations = tribunal_reports::function_counts(&pair(events).unwrap_or_default());
-    (draft.commands, draft.interrupted) = (vec![spec.record.command()], is_interrupted);
+    draft.commands = vec![spec.record.command()];
+    draft.interrupted = is_interrupted;
     let headline = match results
         .findings
         .first()

@@ -17,7 +17,8 @@ pub(super) fn check(file: &Arc<SystemFile>, on_step: &dyn Fn(Status, &str)) -> a
     if !file.has_volatile_disk() {
         return Ok(0);
     }
-    let (backend, config) = (Backend::Process(System::File(Arc::clone(file))), RunConfig::default());
+    let backend = Backend::Process(System::File(Arc::clone(file)));
+    let config = RunConfig::default();
     let test = Test::on(backend, &config, 0, &Registry::default(), &Selection::default())?;
     let mut properties = coverage::unavailable(&test.spec);
     crate::verdict::untested::allow(&[], &mut properties);

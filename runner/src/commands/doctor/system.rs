@@ -169,7 +169,8 @@ pub fn check_system(
         for exit in cluster.unexpected_exits() {
             check.problem(&exit.to_string());
         }
-        let (problems, dir) = (check.problems, dir.path().to_owned());
+        let problems = check.problems;
+        let dir = dir.path().to_owned();
         cluster.lost_host().map_or(Ok(()), |error| Err(anyhow!(error)))?;
         cluster.shutdown().await?;
         Ok(Diagnosis {
@@ -446,7 +447,8 @@ impl SystemCheck<'_> {
     /// Waits until a node serves a read, since a node that is ready may still be electing a leader.
     async fn await_service(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
         let deadline = Instant::now() + recovery_time(&self.timeouts);
-        let (read, mut is_first) = (probe.messages.read(&format!("doctor-{node}")), true);
+        let read = probe.messages.read(&format!("doctor-{node}"));
+        let mut is_first = true;
         while let OpResult::Refused(why) | OpResult::Unknown(why) = probe.perform(&read).await {
             let is_broken = !self.cluster.troubles().all().is_empty() || !self.cluster.unexpected_exits().is_empty();
             if is_broken || Instant::now() > deadline {

@@ -55,13 +55,16 @@ impl Replay {
         interrupted: &AtomicBool,
         on_trace: &(dyn Fn(usize) + Sync),
     ) -> (ReportWithoutHistory, Vec<TraceStep>) {
-        let (settings, all, transitions) = (&self.settings, self.cover.ways.len(), self.cover.transitions);
+        let settings = &self.settings;
+        let all = self.cover.ways.len();
+        let transitions = self.cover.transitions;
         let wanted = self.traces.min(all);
         let traces: Vec<_> = (0..wanted)
             .map(|index| &self.cover.ways[index * all / wanted])
             .collect();
         let defects: Defects = self.defect.into_iter().collect();
-        let (started, began) = (jiff::Timestamp::now(), Instant::now());
+        let started = jiff::Timestamp::now();
+        let began = Instant::now();
         let replayed = AtomicUsize::new(0);
         let found = find_first(&traces, self.threads, |trace| {
             if interrupted.load(Ordering::SeqCst) {

@@ -156,7 +156,8 @@ impl Exploration {
 
     /// Returns the report of all searches.
     pub fn report(&self) -> ReportWithoutHistory {
-        let (parts, violations) = (&self.parts, self.violations());
+        let parts = &self.parts;
+        let violations = self.violations();
         let mut properties = Invariant::ALL.map(|invariant| checked(invariant, parts)).to_vec();
         properties.extend(parts.iter().map(reached));
         let states = grouped(parts.iter().map(|part| part.explored.progress.distinct).sum());

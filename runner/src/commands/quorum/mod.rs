@@ -76,7 +76,8 @@ impl Quorum {
     /// # Errors
     /// Returns an error if a cluster does not start, or a node cannot be stopped.
     pub fn run(&self, interrupted: &AtomicBool, on_result: &dyn Fn(&Property)) -> anyhow::Result<ReportWithoutHistory> {
-        let (started, began) = (jiff::Timestamp::now(), Instant::now());
+        let started = jiff::Timestamp::now();
+        let began = Instant::now();
         let mut properties = Vec::new();
         let ended = block_on_until(interrupted, async {
             for nodes in self.sizes.clone() {

@@ -107,7 +107,9 @@ impl Case {
     }
 
     fn new(source: &Source, block: Block, bug: BugTable) -> Result<Self, FileError> {
-        let (mut affected, mut time_limit, mut settings) = (None, None, Vec::new());
+        let mut affected = None;
+        let mut time_limit = None;
+        let mut settings = Vec::new();
         for setting in block.settings {
             let [(value, at)] = setting.values.as_slice() else {
                 return Err(source.error(&setting.at, "the runs of a bug take one value for each key"));

@@ -81,7 +81,8 @@ impl Search {
     /// # Errors
     /// Returns an error if a release is not available, or a test cannot be run.
     pub fn check(&self, case: &Case, all: &[Case], runner: &mut dyn TestRunner) -> anyhow::Result<Option<Rediscovery>> {
-        let (mut found_after, mut later) = (None, Ok(BTreeSet::new()));
+        let mut found_after = None;
+        let mut later = Ok(BTreeSet::new());
         if let Some(system) = &case.affected {
             let is_complete = self.repeat(case, system, self.budget, true, runner, |report, before| {
                 found_after = time_of(case, report).map(|time| before + time);

@@ -61,7 +61,8 @@ pub(super) fn draw(faults: &[String], knows_leader: bool, round: u64, rng: &mut 
         }
         Moment::Election if knows_leader => (format!("{fault} on leader-change"), Some(outage)),
         Moment::CatchUp | Moment::Election => {
-            let (target, delay) = (pick(rng, &["node", "node", leader]), rng.random_range(1..=8) * 25);
+            let target = pick(rng, &["node", "node", leader]);
+            let delay = rng.random_range(1..=8) * 25;
             (format!("{fault} {target} delay {delay}ms on catch-up"), Some(outage))
         }
     };
@@ -85,7 +86,8 @@ mod tests {
 
     #[test]
     fn triggers_are_valid_and_use_only_what_the_system_has() {
-        let (faults, mut rng) = (["kill", "pause"].map(str::to_owned), ChaCha8Rng::seed_from_u64(1));
+        let faults = ["kill", "pause"].map(str::to_owned);
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         for round in 0..500 {
             let aimed = draw(&faults, false, round, &mut rng);
             let trigger = Trigger::parse(&aimed.trigger, &[]).expect("valid");

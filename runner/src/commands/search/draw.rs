@@ -194,7 +194,8 @@ impl SearchSpace {
                     .faults
                     .iter()
                     .filter(|name| ["kill", "pause", "isolate"].contains(&name.as_str()));
-                let (core, count) = (core.cloned().collect_vec(), pick(rng, &[1, 1, 2, 3]));
+                let core = core.cloned().collect_vec();
+                let count = pick(rng, &[1, 1, 2, 3]);
                 let others = self.faults.sample(rng, count).cloned().collect_vec();
                 config.overlap = config.overlap.or(pick(rng, &[None, Some(2), Some(2), Some(3)]));
                 core.choose(rng).cloned().into_iter().chain(others).collect()

@@ -229,7 +229,8 @@ mod tests {
 
     #[test]
     fn only_what_a_repeated_failure_always_needs_is_a_risk() {
-        let (mut risks, crash) = (FailureRisks::default(), ["no-crash".to_owned()]);
+        let mut risks = FailureRisks::default();
+        let crash = ["no-crash".to_owned()];
         risks.add(&faults("kill pause"), &crash);
         risks.add(&faults("pause"), &[]);
         assert!(risks.of(&faults("kill pause")) < 0.01, "it has not repeated");
@@ -243,7 +244,8 @@ mod tests {
 
     #[test]
     fn each_cause_of_a_failure_is_a_risk_of_its_own() {
-        let (mut risks, stale) = (FailureRisks::default(), ["stale-read".to_owned()]);
+        let mut risks = FailureRisks::default();
+        let stale = ["stale-read".to_owned()];
         for _ in 0..2 {
             risks.add(&faults("kill"), &stale);
             risks.add(&faults("split"), &stale);

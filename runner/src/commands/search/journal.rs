@@ -140,7 +140,8 @@ pub(crate) fn read(dir: &Path) -> Result<Option<Vec<Entry>>, FolderError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => BufReader::new(opened.map_err(io_error(&path))?),
     };
-    let (mut entries, mut line) = (Vec::new(), String::new());
+    let mut entries = Vec::new();
+    let mut line = String::new();
     loop {
         line.clear();
         (&mut reader)

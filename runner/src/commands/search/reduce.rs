@@ -183,7 +183,8 @@ pub(super) fn restored(smallest: &SmallestTest, space: &SearchSpace) -> Option<(
 
 /// Returns every way to undo one draw, with a name. Those that say the most about the cause come first.
 fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchSpace) -> Vec<(String, TestSettings)> {
-    let (config, base) = (&settings.config, &space.base);
+    let config = &settings.config;
+    let base = &space.base;
     let mut all = Vec::new();
     let mut add = |name: &str, change: &dyn Fn(&mut TestSettings)| {
         let mut simpler = settings.clone();
@@ -207,7 +208,8 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
         settings.config.trigger.clone_from(&base.trigger);
         settings.config.final_restart = base.final_restart;
         settings.config.fault_timing = base.fault_timing;
-        (settings.config.overlap, settings.config.nemesis_interval) = (base.overlap, base.nemesis_interval);
+        settings.config.overlap = base.overlap;
+        settings.config.nemesis_interval = base.nemesis_interval;
     });
     add("restart", &|settings| {
         settings.config.final_restart = base.final_restart
@@ -230,9 +232,13 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
     // One try for all of these at once is usually enough, and saves a test for each.
     let load = |settings: &mut TestSettings| {
         let config = &mut settings.config;
-        (config.keys, config.concurrency, config.rate) = (base.keys, base.concurrency, base.rate);
-        (config.load, config.value_bytes) = (base.load, base.value_bytes);
-        (config.read_share, config.delete_share) = (base.read_share, base.delete_share);
+        config.keys = base.keys;
+        config.concurrency = base.concurrency;
+        config.rate = base.rate;
+        config.load = base.load;
+        config.value_bytes = base.value_bytes;
+        config.read_share = base.read_share;
+        config.delete_share = base.delete_share;
     };
     add("load", &load);
     for option in &settings.options {
@@ -245,8 +251,10 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
     });
     add("cluster", &|settings| {
         let config = &mut settings.config;
-        (config.snapshot_count, config.snapshot_catchup_entries) = (base.snapshot_count, base.snapshot_catchup_entries);
-        (config.election_timeout, config.op_timeout) = (base.election_timeout, base.op_timeout);
+        config.snapshot_count = base.snapshot_count;
+        config.snapshot_catchup_entries = base.snapshot_catchup_entries;
+        config.election_timeout = base.election_timeout;
+        config.op_timeout = base.op_timeout;
         config.nodes = base.nodes;
     });
     add("schedule", &|settings| {

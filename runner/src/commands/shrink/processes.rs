@@ -129,7 +129,8 @@ pub fn shrink_with(
     let test = Test::new(&config, &Registry::default(), &selection)?;
     runner.status(&format!("it failed: {}", report.verdict.headline));
     runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
-    let (began, faults_before) = (Instant::now(), steps.len());
+    let began = Instant::now();
+    let faults_before = steps.len();
     let candidates = candidates(dir, &report, &steps, &test.spec.nemesis);
     let triggers_before = candidates.iter().map(|causes| split(causes).1.len()).max().unwrap_or(0);
     let mut shrinker = Shrinker {
@@ -140,7 +141,8 @@ pub fn shrink_with(
         runs: 0,
         is_interrupted: false,
     };
-    let (mut causes, mut failure) = (Vec::new(), None);
+    let mut causes = Vec::new();
+    let mut failure = None;
     for candidate in candidates {
         failure = shrinker.fails(&candidate)?;
         causes = candidate;
@@ -148,7 +150,8 @@ pub fn shrink_with(
             break;
         }
     }
-    let (mut confirmed, mut confirmations) = (0, 0);
+    let mut confirmed = 0;
+    let mut confirmations = 0;
     let mut ran_out_of_time = false;
     if let Some(failure) = &mut failure {
         causes = shrinker.remove_causes(causes, failure)?;
@@ -197,7 +200,8 @@ fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
 
 /// Returns the sets of causes to start from, the most promising first. The last one is the original run.
 fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<Cause>> {
-    let (triggers, custom) = (&nemesis.triggers.triggers, nemesis.custom_names());
+    let triggers = &nemesis.triggers.triggers;
+    let custom = nemesis.custom_names();
     let with = |steps: &[Step], triggers: Vec<Trigger>| {
         let steps = steps.iter().cloned().map(Cause::Step);
         steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
@@ -276,7 +280,8 @@ impl Shrinker<'_> {
 
     /// Repeats a run with these faults, and returns how many runs failed, and how many there were.
     fn confirm(&mut self, causes: &[Cause]) -> anyhow::Result<(u32, u32)> {
-        let (mut failed, mut of) = (0, 0);
+        let mut failed = 0;
+        let mut of = 0;
         while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
             failed += u32::from(self.run(causes)?.is_some());
             of += 1;

@@ -70,7 +70,8 @@ fn text(steps: &[Step]) -> String {
         let name = fault_name(&step.fault);
         let target = target(&step.fault).filter(|_| !SequenceStep::new(name.to_owned()).has_fixed_target());
         let target = target.map_or_else(String::new, |target| format!(" target = \"{target}\","));
-        let (at_ms, for_ms) = (step.at_ms.saturating_sub(FIRST_ROUND_MS), step.duration_ms);
+        let at_ms = step.at_ms.saturating_sub(FIRST_ROUND_MS);
+        let for_ms = step.duration_ms;
         format!("    {{ fault = {name:?},{target} at = \"{at_ms}ms\", for = \"{for_ms}ms\" }},\n")
     });
     format!("rest = \"1h\"\nsteps = [\n{}]\n", lines.join(""))

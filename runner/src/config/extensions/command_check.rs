@@ -70,7 +70,8 @@ impl CommandCheck {
         program.send(operations.iter().enumerate().flat_map(line).collect());
         program.close_input();
         let deadline = Instant::now() + history.options().time.unwrap_or(TIME_LIMIT);
-        let (mut findings, mut count) = (BTreeSet::new(), None);
+        let mut findings = BTreeSet::new();
+        let mut count = None;
         let mut room = BYTES_MAX + operations.len() * BYTES_PER_OPERATION;
         while let Some(line) = program.read::<Line>(deadline)? {
             match (line.message, line.checked) {

@@ -75,7 +75,9 @@ impl Workload for CommandWorkload {
         let mut program = UserProgram::start("generator", &command, &self.directory)?;
         program.close_input();
         let deadline = Instant::now() + TIME_LIMIT;
-        let (mut lines, mut types, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut lines = Vec::new();
+        let mut types = BTreeSet::new();
+        let mut bytes = 0;
         while (lines.len() as u64) < demand.operations && bytes < BYTES_MAX {
             let Some(fields) = program.read::<Map<String, Json>>(deadline)? else {
                 break;
@@ -98,7 +100,8 @@ impl Workload for CommandWorkload {
             return Err(program.error("printed no operations"));
         }
         let mut printed = lock(&self.printed);
-        (printed.lines, printed.clients) = (lines.into(), demand.clients as usize);
+        printed.lines = lines.into();
+        printed.clients = demand.clients as usize;
         Ok(())
     }
 

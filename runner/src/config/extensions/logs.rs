@@ -44,7 +44,8 @@ impl LogRules {
     pub fn check(&self, nodes: &[PathBuf]) -> Vec<CheckResult> {
         // For each rule, the number of matching lines and a description of the first.
         let mut matches = vec![(0, String::new()); self.0.len()];
-        let (mut total, mut error) = (0, None);
+        let mut total = 0;
+        let mut error = None;
         for node in nodes.iter().filter(|_| !self.is_empty()) {
             let name = node.file_name().unwrap_or_default().display();
             let read = for_each_line(&node.join("log"), |number, line| {
@@ -100,7 +101,8 @@ pub(super) fn for_each_line(path: &Path, mut visit: impl FnMut(u64, &[u8])) -> i
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => BufReader::new(file?),
     };
-    let (mut line, mut number) = (Vec::new(), 1);
+    let mut line = Vec::new();
+    let mut number = 1;
     while (&mut reader).take(PIECE_BYTES_MAX).read_until(b'\n', &mut line)? > 0 {
         visit(number, &line);
         number += u64::from(line.ends_with(b"\n"));

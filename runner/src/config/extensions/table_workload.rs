@@ -178,7 +178,8 @@ struct Operation {
 
 impl Operation {
     fn new(base: &WorkloadBase, table: Spanned<OperationTable>) -> Result<Self, SpannedError> {
-        let (span, table) = (table.span(), table.into_inner());
+        let span = table.span();
+        let table = table.into_inner();
         if let Some(weight) = table
             .weight
             .as_ref()
@@ -217,7 +218,8 @@ pub(super) struct TableWorkload {
 
 impl TableWorkload {
     pub fn new(base: WorkloadBase, tables: Spanned<Vec<Spanned<OperationTable>>>) -> Result<Self, SpannedError> {
-        let (all, spans): (_, Vec<_>) = (tables.span(), tables.get_ref().iter().map(Spanned::span).collect());
+        let all = tables.span();
+        let spans: Vec<_> = tables.get_ref().iter().map(Spanned::span).collect();
         let operations = tables
             .into_inner()
             .into_iter()

@@ -28,7 +28,8 @@ at_least_once = ["^ready$"]
 "#;
 
 fn parse(tables: &str) -> Result<Extensions, String> {
-    let (path, text) = (Path::new("store.toml"), format!("{HEAD}{tables}"));
+    let path = Path::new("store.toml");
+    let text = format!("{HEAD}{tables}");
     let file = SystemFile::parse(path, Path::new("/toy/store.toml"), &text).map_err(|error| error.to_string())?;
     Extensions::parse(&file, &text, &[]).map_err(|error| error.to_string())
 }
@@ -170,7 +171,9 @@ fn assertions_become_properties_and_coverage() {
             "message": message, "id": message, "location": location, "details": {"term": 3}});
         format!("{}\n", serde_json::json!({ "antithesis_assert": event }))
     };
-    let (declared, held, failed) = ((false, false), (true, true), (true, false));
+    let declared = (false, false);
+    let held = (true, true);
+    let failed = (true, false);
     let required = "[assertions]\nrequire = [\"m\"]";
     for (kind, must_hit, events, tables, expected) in [
         ("always", true, &[declared, held][..], "", (Pass, Safety)),

@@ -81,7 +81,8 @@ impl<'a> Injection<'a> {
     /// Delays, drops or otherwise impairs the traffic of each link from its first node to its second.
     pub fn degrade_links(&mut self, links: impl IntoIterator<Item = (NodeId, NodeId)>, effect: LinkEffect) {
         let ends: Vec<NodeId> = links.into_iter().flat_map(<[NodeId; 2]>::from).collect();
-        let (from, to) = (Select::All, Select::All);
+        let from = Select::All;
+        let to = Select::All;
         self.apply(Primitive::DirectedLink { from, to, effect }, &ends);
     }
 
@@ -127,7 +128,8 @@ pub(crate) fn on_nodes(kind: FaultKind) -> Option<Primitive> {
 /// Returns the built-in kinds that a custom fault uses in a cluster of this size, whichever node leads it.
 pub(crate) fn kinds_used_by(fault: &dyn Fault, nodes: u16) -> BTreeSet<FaultKind> {
     let name = fault.name().to_owned();
-    let (scheduled, members) = (Primitive::Recorded { name }, Vec::from_iter((1..=nodes).map(NodeId)));
+    let scheduled = Primitive::Recorded { name };
+    let members = Vec::from_iter((1..=nodes).map(NodeId));
     let mut kinds = BTreeSet::new();
     for &leader in &members {
         let view = View {

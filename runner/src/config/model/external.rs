@@ -267,10 +267,8 @@ impl Remote {
             } = &operations[position];
             let [name, arguments] = [&function.as_str().into(), input].map(|value| cache.intern_value(value));
             let text = cache.intern(&format!("\"function\":{name:?},\"input\":{arguments:?}"));
-            let (op, output) = (
-                Op { text, index },
-                (*ending == Ending::Ok).then(|| cache.intern_value(output)),
-            );
+            let op = Op { text, index };
+            let output = (*ending == Ending::Ok).then(|| cache.intern_value(output));
             calls[position] = Some((op.clone(), output.clone()));
             Recorded {
                 op,

@@ -218,7 +218,8 @@ impl Cache {
             return Interned { number, text };
         }
         self.bytes_left = self.bytes_left.saturating_sub(ENTRY_BYTES + text.len() as u64);
-        let (number, text) = (self.values.len() as u32, Arc::<str>::from(text));
+        let number = self.values.len() as u32;
+        let text = Arc::<str>::from(text);
         self.values.insert(Arc::clone(&text), number);
         Interned { number, text }
     }
@@ -288,7 +289,8 @@ impl Cache {
         if self.bytes_left == 0 {
             return Err(Stop::Reached(Limit::Memory));
         }
-        let (mut batch, mut count) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut count = 0;
         while count < steps.len().min(BATCH_STEPS_MAX) && batch.len() < BATCH_BYTES {
             let _ = write!(batch, "{}{}", if count > 0 { "," } else { "" }, steps[count]);
             count += 1;

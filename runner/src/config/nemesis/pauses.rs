@@ -35,7 +35,8 @@ pub fn schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) ->
     let mut rng = seeded(seed, 0, stream);
     let end = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
     let lease = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX / 2);
-    let (mut steps, mut at_ms) = (Vec::new(), WARM_UP_MS);
+    let mut steps = Vec::new();
+    let mut at_ms = WARM_UP_MS;
     loop {
         let duration_ms = lease + rng.random_range(BEYOND_MS);
         let node = NodeId(rng.random_range(1..=nodes.max(1)));

@@ -41,7 +41,8 @@ pub(crate) fn plan(spec: &RunSpec) -> Plan {
 
 /// Draws one fault at a time, then adds the overlapping ones, and moves all of them away from excluded targets.
 pub(crate) fn draw(spec: &RunSpec) -> Schedule {
-    let (mut plan, overlap) = (plan(spec), spec.nemesis.overlap);
+    let mut plan = plan(spec);
+    let overlap = spec.nemesis.overlap;
     if overlap > 1 {
         tribunal_nemesis::make_room_for_overlap(&mut plan);
     }

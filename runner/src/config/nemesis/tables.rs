@@ -151,9 +151,11 @@ impl NemesisTables {
     /// Parses the tables in the text of a system file. Triggers can start the `custom` faults.
     pub fn parse(path: &Path, text: &str, custom: &[&str]) -> Result<Self, SystemFileError> {
         parse(path, text, |Document { nemesis, sequence }| {
-            let (mut sequences, text) = (BTreeMap::new(), Arc::from(text));
+            let mut sequences = BTreeMap::new();
+            let text = Arc::from(text);
             for (name, table) in sequence {
-                let (span, name) = (name.span(), name.into_inner());
+                let span = name.span();
+                let name = name.into_inner();
                 let is_kind =
                     |kind: &FaultKind| [kind.stored_name(), kind.group(), "all", "none"].contains(&name.as_str());
                 if FaultKind::ALL.iter().any(is_kind) || Script::named(&name).is_some() || name.contains(',') {
@@ -217,7 +219,8 @@ impl SequenceFile {
 
     /// Checks that the cluster has enough nodes for each step.
     pub fn check_cluster(&self, plan: &Plan) -> Result<(), SystemFileError> {
-        let (applicable, last) = (plan.applicable(), plan.nodes + plan.spares);
+        let applicable = plan.applicable();
+        let last = plan.nodes + plan.spares;
         self.check_steps(|step| {
             let receivers = step.parameters.iter().filter_map(|parameter| match parameter {
                 Parameter::To(role) => Some(role),

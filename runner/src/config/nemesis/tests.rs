@@ -120,7 +120,8 @@ fn a_damaged_sequence_is_an_error_or_can_be_drawn() {
     let rng = &mut rand_chacha::ChaCha8Rng::seed_from_u64(1);
     let plan = tribunal_nemesis::Plan::new(1, 3, [].into(), std::time::Duration::from_secs(20));
     for _ in 0..1_000 {
-        let (mut text, start) = (SEQUENCE.to_owned(), rng.random_range(0..SEQUENCE.len() - 3));
+        let mut text = SEQUENCE.to_owned();
+        let start = rng.random_range(0..SEQUENCE.len() - 3);
         text.replace_range(
             start..start + rng.random_range(0..3),
             pieces.choose(rng).expect("a piece"),

@@ -212,15 +212,16 @@ impl Trigger {
             _ if custom.contains(&name) || kind == TriggerKind::Stall => Fault::Recorded { name: name.to_owned() },
             Some(kind) => drawn_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
             None => {
-                let (found, known) = (
-                    name.to_owned(),
-                    [&["kill", "pause", "isolate"], custom].concat().join(", "),
-                );
+                let found = name.to_owned();
+                let known = [&["kill", "pause", "isolate"], custom].concat().join(", ");
                 return Err(SyntaxError::Fault { found, known });
             }
         };
-        let (mut target, mut duration, mut delay) = (None, None, None);
-        let (mut is_once, mut is_in_recovery) = (false, false);
+        let mut target = None;
+        let mut duration = None;
+        let mut delay = None;
+        let mut is_once = false;
+        let mut is_in_recovery = false;
         loop {
             let (keyword, after) = word(rest);
             let (value, after_value) = word(after);
@@ -463,7 +464,8 @@ mod tests {
             "all other in-recovery for delay 0s 1.5s once before before after after on log log sync sync open 4294967295th 13 * é ( \t restart"
                 .split(' ')
                 .collect();
-        let (mut rng, mut valid) = (rand_chacha::ChaCha8Rng::seed_from_u64(1), 0);
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+        let mut valid = 0;
         for fault in ["kill", "kill", "stall"].into_iter().cycle().take(45_000) {
             let chosen: Vec<&str> = (0..rng.random_range(0..6))
                 .filter_map(|_| words.choose(&mut rng).copied())

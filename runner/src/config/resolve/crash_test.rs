@@ -101,9 +101,7 @@ pub(crate) fn command(requested: &RunConfig) -> String {
         true => "crash-test",
         false => "run --crash-test",
     };
-    let (program, flags) = (
-        crate::support::program::program(),
-        crate::config::settings::shell_flags(&flags),
-    );
+    let program = crate::support::program::program();
+    let flags = crate::config::settings::shell_flags(&flags);
     format!("{program} {verb}{flags}")
 }

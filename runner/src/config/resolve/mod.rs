@@ -91,7 +91,8 @@ pub(crate) fn resolve(
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
     slow_links::imply_settings(&mut request.config, &capabilities)?;
-    let (config, defaults) = (&request.config, &capabilities.defaults);
+    let config = &request.config;
+    let defaults = &capabilities.defaults;
     require_features(config, &capabilities)?;
     let name = config
         .workload
@@ -252,7 +253,8 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
     if defaults.depend_on_seed {
         return;
     }
-    let (config, flags) = (&spec.config, &mut spec.record.flags);
+    let config = &spec.config;
+    let flags = &mut spec.record.flags;
     if config.nemesis.is_none() && defaults.default_faults_within.is_some() {
         let kinds = spec.nemesis.kinds.iter().map(|kind| kind.name().to_owned());
         let names = kinds.chain(spec.nemesis.custom.iter().cloned());
@@ -324,7 +326,8 @@ fn client(
     workload: &dyn Workload,
     registry: &Registry,
 ) -> anyhow::Result<Arc<dyn ClientFactory>> {
-    let (system, workload_name) = (&capabilities.system, workload.name());
+    let system = &capabilities.system;
+    let workload_name = workload.name();
     let custom = request.selection.client.as_deref();
     let client = registry
         .clients()
@@ -399,7 +402,8 @@ fn guarantee<'a>(
     system: &SystemTraits,
     workload: &'a dyn Workload,
 ) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
-    let (own, workload) = (workload.specification(), workload.name());
+    let own = workload.specification();
+    let workload = workload.name();
     let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
         (Some(name), _) => ("--consistency".to_owned(), name),
         (None, Some(name)) => (format!("guarantees.{workload}"), name),

@@ -16,7 +16,8 @@ use crate::config::spec::{FaultRequest, OptionalRequest, RunSpec, Unavailable};
 
 /// Fills in the faults of a run whose cluster and clients are resolved.
 pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
-    let (config, profile) = (&request.config, spec.clients.workload.profile());
+    let config = &request.config;
+    let profile = spec.clients.workload.profile();
     let mut possible = capabilities.faults.clone();
     if profile.needs_steady_clocks {
         possible.retain(|kind| ![FaultKind::ClockDrift, FaultKind::ClockJump].contains(kind));
@@ -78,7 +79,8 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
         needs_disks |= check_custom_fault(name, spec, capabilities, &possible)?;
     }
     choose_disks(spec, capabilities, needs_disks, is_all)?;
-    let (seed, cluster) = (spec.seed, &spec.cluster);
+    let seed = spec.seed;
+    let cluster = &spec.cluster;
     spec.nemesis.fixed_schedule =
         script.map(|script| script.schedule(seed, cluster.nodes, cluster.election_timeout, spec.time_limit));
     compose(spec, capabilities, sequence)
@@ -145,7 +147,8 @@ fn script_named(list: &str, possible: &BTreeSet<FaultKind>, spec: &RunSpec) -> a
     let Some(script) = list.split(',').find_map(Script::named) else {
         return Ok(None);
     };
-    let (name, nodes_min) = (script.name(), script.nodes_min());
+    let name = script.name();
+    let nodes_min = script.nodes_min();
     ensure!(
         list.split(',').all(|other| other == name),
         "the sequence {name} cannot be combined with other faults"
@@ -224,7 +227,8 @@ pub(super) fn choose_disks(
 
 /// Adds `--overlap`, `--exclude` and the user's sequence, with the defaults of the system file.
 fn compose(spec: &mut RunSpec, capabilities: &Capabilities, sequence: Option<&SequenceFile>) -> anyhow::Result<()> {
-    let (config, tables) = (&spec.config, &spec.checks.extensions.nemesis);
+    let config = &spec.config;
+    let tables = &spec.checks.extensions.nemesis;
     if config.overlap.is_some() || !config.exclude.is_empty() || sequence.is_some() {
         capabilities.require(Feature::FaultComposition)?;
     }

@@ -17,7 +17,9 @@ const FLAG: &str = "fault-timing";
 
 /// Chooses the timing of a run whose faults and triggers are resolved, and records it.
 pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
-    let (config, nemesis, leadership) = (&spec.config, &spec.nemesis, spec.system.leadership);
+    let config = &spec.config;
+    let nemesis = &spec.nemesis;
+    let leadership = spec.system.leadership;
     // A trigger must be answered at once, and a sequence has the user's times.
     let can_adapt = !spec.system.has_virtual_time && nemesis.triggers.is_empty() && nemesis.fixed_schedule.is_none();
     ensure!(

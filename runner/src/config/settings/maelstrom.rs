@@ -110,8 +110,10 @@ impl MaelstromSettings {
             None if self.nodes.is_empty() => (1..=5).map(NodeId).collect(),
             None => self.nodes.clone(),
         };
-        (cluster.program, cluster.arguments) = (find_program(&self.bin)?, self.arguments.clone());
-        (cluster.latency, cluster.distribution) = (self.latency, self.latency_dist);
+        cluster.program = find_program(&self.bin)?;
+        cluster.arguments = self.arguments.clone();
+        cluster.latency = self.latency;
+        cluster.distribution = self.latency_dist;
         cluster.loss = self.loss / 100.0;
         cluster.topology = (self.workload == Kind::Broadcast).then_some(self.topology);
         cluster.log_stderr = self.log_stderr.then_some(print);

@@ -64,7 +64,8 @@ impl RunConfig {
     pub fn repeating(&self, from: &Path) -> anyhow::Result<Self> {
         let manifest = Manifest::load_within(from, "run.json");
         let manifest = manifest.with_context(|| format!("{} is not a run directory", from.display()))?;
-        let (mut flags, path) = (manifest.config, from.join("run.json"));
+        let mut flags = manifest.config;
+        let path = from.join("run.json");
         let path = path.display();
         for (flag, own, prefix, verb) in [
             ("system", &self.system, "", "test"),

@@ -216,7 +216,8 @@ fn range(text: &str, what: &str) -> Result<Seeds, String> {
             .map_err(|_| format!("{digits:?} is not {what}: expected a number, or a range such as 1..7"))
     };
     let (first, last) = text.split_once("..").unwrap_or((text, text));
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     if first > last {
         return Err(format!("the range is backwards; did you mean {last}..{first}?"));
     }

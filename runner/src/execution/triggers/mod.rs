@@ -62,7 +62,9 @@ pub(crate) struct RunningTriggers {
 impl RunningTriggers {
     /// Starts to observe the cluster, if the test has triggers. `may_hit` tells whether a fault may hit a node.
     pub fn start(run: ActiveRun<'_>, cluster: &Cluster, may_hit: impl Fn(&Fault, NodeId) -> bool) -> Option<Self> {
-        let (spec, set, nodes) = (run.spec, &run.spec.nemesis.triggers, cluster.hosts());
+        let spec = run.spec;
+        let set = &run.spec.nemesis.triggers;
+        let nodes = cluster.hosts();
         if set.is_empty() {
             return None;
         }
@@ -70,10 +72,8 @@ impl RunningTriggers {
             let nodes = nodes.iter().copied();
             nodes.filter(|node| may_hit(&trigger.fault, *node)).collect()
         };
-        let (leader, majority) = (
-            Select::Leader { otherwise: NodeId(1) },
-            Select::Majority { first: NodeId(1) },
-        );
+        let leader = Select::Leader { otherwise: NodeId(1) };
+        let majority = Select::Majority { first: NodeId(1) };
         let spares_leader = |trigger: &Trigger| !may_target(spec, &trigger.fault, &leader);
         let may_kill_all = may_target(spec, &KILL, &Select::All) && may_target(spec, &KILL, &majority);
         let triggers = set.of_kind(TriggerKind::Fault);

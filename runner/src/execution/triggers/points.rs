@@ -88,7 +88,8 @@ impl CrashPointCounts {
             true => waited,
             false => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
         };
-        let (mut unarmed, mut delay) = (BTreeSet::new(), Duration::ZERO);
+        let mut unarmed = BTreeSet::new();
+        let mut delay = Duration::ZERO;
         let unseen = earlier
             .iter()
             .filter(|(name, tries)| **tries > 0 && is_log(name) == of_logs && !self.0.contains_key(*name));

@@ -138,7 +138,8 @@ impl CrashPointSearch {
         if self.awaited.is_some() {
             return;
         }
-        let (setup, history) = (self.scenario.setup, &mut *self.history.lock());
+        let setup = self.scenario.setup;
+        let history = &mut *self.history.lock();
         let known: BTreeSet<String> = points.0.keys().chain(history.when_healthy.keys()).cloned().collect();
         let elsewhere = points.0.iter().filter(|(_, point)| point.seen <= rare);
         let places = known.iter().map(|name| (true, name.clone()));
@@ -229,10 +230,8 @@ mod tests {
 
     #[test]
     fn a_point_that_no_recovery_passes_is_awaited_less_and_less() {
-        let (history, seen) = (
-            PointHistory::default(),
-            points(&[&PASSED[..], &["after delete never"]].concat()),
-        );
+        let history = PointHistory::default();
+        let seen = points(&[&PASSED[..], &["after delete never"]].concat());
         let misses = |count: usize| (0..count).filter(|_| recover(&history, &seen).is_none()).count();
         assert_eq!([misses(60), misses(60)], [4, 1]);
     }

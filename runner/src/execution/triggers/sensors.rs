@@ -45,7 +45,8 @@ struct LaggingNode {
 impl EventDetector {
     /// Notes that a fault on `node` ends at `now`.
     pub fn mark_lagging(&mut self, node: NodeId, received: u64, now: Duration) {
-        let (until, window) = (now + LAGS_FOR, (now, received));
+        let until = now + LAGS_FOR;
+        let window = (now, received);
         self.lagging.insert(node, LaggingNode { until, window });
     }
 
@@ -89,7 +90,8 @@ impl LaggingNode {
     /// Returns the size of the burst, if the node is receiving one.
     fn burst(&mut self, received: u64, now: Duration) -> Option<u64> {
         let (began, before) = self.window;
-        let (bytes, length) = (received.saturating_sub(before), now.saturating_sub(began));
+        let bytes = received.saturating_sub(before);
+        let length = now.saturating_sub(began);
         let usual = before as f64 * length.max(BURST_WINDOW).div_duration_f64(began.max(BURST_WINDOW));
         if length >= BURST_WINDOW {
             self.window = (now, received);

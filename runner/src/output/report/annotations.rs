@@ -83,7 +83,8 @@ fn annotate_objects(reader: &dyn Reader, operations: &[Operation], annotations: 
         let steps = STEPS / count + STEPS_PER_OPERATION * entries.len() as u64;
         let order = longest_valid_order(entries, &mut Budget::new(steps, None, MEMORY_BYTES_MAX));
         let mut state = initial(&order);
-        let (mut before, mut elements) = (brief(&state.value()), 0);
+        let mut before = brief(&state.value());
+        let mut elements = 0;
         for entry in order {
             entry.step(&mut state);
             let value = state.value();
@@ -105,7 +106,9 @@ fn annotate_objects(reader: &dyn Reader, operations: &[Operation], annotations: 
 fn longest_valid_order(entries: &[Entry<Erased>], budget: &mut Budget) -> Vec<Entry<Erased>> {
     let mut ends: Vec<u64> = entries.iter().filter_map(|entry| entry.end).collect();
     ends.sort_unstable();
-    let (mut best, mut low, mut high) = (Vec::new(), 0, ends.len());
+    let mut best = Vec::new();
+    let mut low = 0;
+    let mut high = ends.len();
     // Most objects are linearizable, so the whole history is tried first.
     let mut count = high;
     while low < high {
@@ -126,7 +129,8 @@ fn valid_order(entries: &[Entry<Erased>], last: u64, budget: &mut Budget) -> Opt
         .cloned()
         .map(|mut entry| {
             if entry.end.is_some_and(|end| end > last) {
-                (entry.end, entry.ret) = (None, None);
+                entry.end = None;
+                entry.ret = None;
             }
             entry
         });

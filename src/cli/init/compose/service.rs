@@ -163,7 +163,8 @@ impl Service {
     /// in braces that have a name, such as `cluster { port: 6222 }`, configure something else, and are skipped.
     pub(super) fn settings<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let letters = |word: &str| word.replace(['-', '_'], "").to_ascii_lowercase();
-        let (key, mut depth) = (letters(key), 0_usize);
+        let key = letters(key);
+        let mut depth = 0_usize;
         let lines = self.text.lines().filter(move |line| {
             let was_outside = depth == 0;
             depth = (depth + line.matches('{').count()).saturating_sub(line.matches('}').count());

@@ -32,10 +32,8 @@ fn init_project(
     let exposed = |image: &str| Vec::from_iter((image == "exposing").then_some(8000));
     let roles = roles::choose(&all, choices, &exposed).map_err(|error| error.to_string())?;
     let client = Client::choose(&roles[0].group, &all, from).expect("a client");
-    let (path, text) = (
-        directory.path().join("store.toml"),
-        system_file("compose.yaml", &roles, &client),
-    );
+    let path = directory.path().join("store.toml");
+    let text = system_file("compose.yaml", &roles, &client);
     fs::write(&path, &text).expect("written");
     validate_system(&path).map_err(|error| format!("{error}\n{text}"))?;
     let mut roles = roles.iter().map(|Role { group, ports }| {

@@ -113,7 +113,8 @@ pub(in crate::api) fn router(
 ) -> Router {
     let mut router = Router::new();
     for (path, service, method) in PATHS {
-        let (grpc, uses_certificate_names) = (grpc.clone(), uses_certificate_names.clone());
+        let grpc = grpc.clone();
+        let uses_certificate_names = uses_certificate_names.clone();
         let consensus = consensus.clone();
         let handler = post(move |request: Request<Body>| async move {
             if method != "Authenticate" && relies_on_certificate(&request) && uses_certificate_names() {
@@ -333,7 +334,8 @@ fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> 
 async fn lines(consensus: impl Consensus, of: MessageDescriptor, body: Body) -> Response<Body> {
     let state = (body, Bytes::new());
     let lines = stream::unfold(Some(state), move |state| {
-        let (consensus, of) = (consensus.clone(), of.clone());
+        let consensus = consensus.clone();
+        let of = of.clone();
         async move {
             let (mut body, mut arrived) = state?;
             loop {

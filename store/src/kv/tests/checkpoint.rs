@@ -108,7 +108,8 @@ fn a_compaction_gives_memory_back_step_by_step() {
     }
     let at = kv.revision().0 - 5;
     let request = |physical| CompactionRequest { revision: at, physical };
-    let (mut stepwise, mut at_once) = (kv.clone(), kv.clone());
+    let mut stepwise = kv.clone();
+    let mut at_once = kv.clone();
     apply(&mut stepwise, command::Request::Compact(request(false)));
     apply(&mut at_once, command::Request::Compact(request(true)));
     assert!(stepwise.size_bytes() < kv.size_bytes() && at_once.size_bytes() < stepwise.size_bytes());

@@ -5,7 +5,8 @@ use super::*;
 /// The hash depends on the readable history, not on how much compacted memory was freed.
 #[test]
 fn equal_histories_have_equal_hashes_however_far_compaction_has_come() {
-    let (mut one, mut other) = (filled(), filled());
+    let mut one = filled();
+    let mut other = filled();
     let newest = one.revision().0;
     assert_eq!(one.hash(0), one.hash(newest));
     for (kv, physical) in [(&mut one, false), (&mut other, true)] {
@@ -23,7 +24,8 @@ fn equal_histories_have_equal_hashes_however_far_compaction_has_come() {
 
 #[test]
 fn a_later_change_leaves_the_hash_of_earlier_revisions_alone() {
-    let (mut one, mut other) = (filled(), filled());
+    let mut one = filled();
+    let mut other = filled();
     let before = one.revision().0;
     do_put(&mut one, put("z", "1"));
     do_put(&mut other, put("z", "2"));

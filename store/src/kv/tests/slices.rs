@@ -216,7 +216,8 @@ fn compacted_versions_are_freed_in_small_steps_once_no_view_needs_them() {
     for _ in 0..KEYS {
         do_put(&mut kv, put("k", "v"));
     }
-    let (full, view) = (kv.size_bytes(), kv.view());
+    let full = kv.size_bytes();
+    let view = kv.view();
     let version_bytes = full / KEYS as u64;
     compact_now(&mut kv, true);
     assert_eq!((kv.reclaim(), kv.size_bytes()), (ReclaimProgress::Blocked, full));

@@ -10,11 +10,9 @@ fn every_compare() {
     let kv = filled();
     let versions = TargetUnion::Version;
     let value = |text| TargetUnion::Value(bytes(text));
-    let (create, changed, lease) = (
-        TargetUnion::CreateRevision,
-        TargetUnion::ModRevision,
-        TargetUnion::Lease,
-    );
+    let create = TargetUnion::CreateRevision;
+    let changed = TargetUnion::ModRevision;
+    let lease = TargetUnion::Lease;
     // b: version 3, created at 3, changed at 6, value "3". The results are for =, >, <, !=.
     let cases = [
         (
@@ -337,7 +335,8 @@ fn a_transaction_whose_answer_is_too_large_takes_effect() {
         success: [vec![read.clone(); reads], vec![write.clone()]].concat(),
         ..TxnRequest::default()
     };
-    let (fits, exceeds) = (txn(200), txn(ANSWER_BYTES_MAX >> 20));
+    let fits = txn(200);
+    let exceeds = txn(ANSWER_BYTES_MAX >> 20);
     assert_eq!(kv.measure(&fits), Ok(()));
     assert_eq!(kv.measure(&exceeds), Err(KvError::AnswerTooLarge));
     assert!(matches!(

@@ -154,7 +154,8 @@ impl Scanner {
             if number > 0 {
                 block.to_mut().extend_from_slice(payload);
             } else if let Some(parts) = split_headers_payload(payload, flags) {
-                (priority, block) = (parts.0, Cow::Borrowed(parts.1));
+                priority = parts.0;
+                block = Cow::Borrowed(parts.1);
             } else {
                 break;
             }
@@ -203,7 +204,8 @@ fn encode_frames(original: &[u8], payload: &[u8]) -> Vec<u8> {
         frames.extend_from_slice(&[kind, flags]);
         frames.extend_from_slice(&original[5..FRAME_HEADER_BYTES]);
         frames.extend_from_slice(chunk);
-        (kind, flags) = (CONTINUATION_FRAME, 0);
+        kind = CONTINUATION_FRAME;
+        flags = 0;
     }
     frames
 }

@@ -11,7 +11,8 @@ use crate::real::privacy;
 
 /// Returns the certificate and key in a directory, generated for these hosts if missing.
 pub(super) fn certificate(folder: &Path, hosts: impl Iterator<Item = String>) -> Result<(PathBuf, PathBuf), TlsError> {
-    let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
+    let cert = folder.join("cert.pem");
+    let key = folder.join("key.pem");
     if cert.exists() && key.exists() {
         return Ok((cert, key));
     }

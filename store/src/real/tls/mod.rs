@@ -121,7 +121,8 @@ impl Acceptor {
         let paths = [Some(&cert), Some(&key), authorities.as_ref(), revoked.as_ref()];
         let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
         let limits = Arc::new(files.limits.clone());
-        let (provider, versions) = (limits.provider()?, limits.versions(policy));
+        let provider = limits.provider()?;
+        let versions = limits.versions(policy);
         let read = move || {
             let (chain, private) = files::identity(&cert, &key)?;
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))

@@ -264,7 +264,9 @@ async fn a_certificate_can_be_its_own_authority() {
             ..authority.files(name)
         }
     };
-    let (all, other, late) = (make("all", 2999), make("other", 2999), make("late", 2001));
+    let all = make("all", 2999);
+    let other = make("other", 2999);
+    let late = make("late", 2001);
     let dialer = |files: &TlsFiles| open_dialler(files).expect("good files");
     let server = open(&all).expect("good files");
     assert_eq!(

@@ -122,7 +122,8 @@ enum Step {
 impl State {
     /// Marks the streams that the next changes concern, and collects their wakers.
     fn notify_interested_streams(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> Step {
-        let (newest, next) = (kv.revision().0, self.seen + 1);
+        let newest = kv.revision().0;
+        let next = self.seen + 1;
         if newest < next {
             return Step::Idle;
         }
@@ -137,7 +138,8 @@ impl State {
             let mut work = 0;
             for change in kv.changes_from((next, *examined)) {
                 if work >= SLICE {
-                    (self.seen, *examined) = (change.main - 1, change.sub);
+                    self.seen = change.main - 1;
+                    *examined = change.sub;
                     return Step::Paused;
                 }
                 work += 1 + self.watches.find(&change.key, |(number, _)| {
@@ -147,7 +149,8 @@ impl State {
                 });
             }
         }
-        (self.seen, *examined) = (newest, 0);
+        self.seen = newest;
+        *examined = 0;
         Step::Done
     }
 }

@@ -181,13 +181,15 @@ mod tests {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let key =
             |rng: &mut ChaCha8Rng| -> Bytes { (0..rng.next_u32() % 4).map(|_| rng.next_u32() as u8 % 3).collect() };
-        let (mut index, mut ranges) = (Intervals::default(), BTreeMap::new());
+        let mut index = Intervals::default();
+        let mut ranges = BTreeMap::new();
         for _ in 0..3_000 {
             let id = rng.next_u32() % 100;
             match ranges.remove(&id) {
                 Some((start, _)) => index.remove(&start, id),
                 None => {
-                    let (start, end) = (key(&mut rng), key(&mut rng));
+                    let start = key(&mut rng);
+                    let end = key(&mut rng);
                     index.insert(&start, &end, id);
                     ranges.insert(id, (start, end));
                 }

@@ -50,8 +50,10 @@ pub(super) async fn read_events(
             Err(result) => return result,
         };
         let mut events: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
-        let (mut count, mut bytes) = (0, 0);
-        let (mut next, mut revision) = ((first, 0), first);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut next = (first, 0);
+        let mut revision = first;
         loop {
             let slice = consensus.with_state(|kv| {
                 if !kv.holds(&view) {

@@ -104,7 +104,8 @@ impl<H: AdminApi> Operator<H> {
         let order = ChangeHandle::default();
         let ticket = self.given.fetch_add(1, Ordering::Relaxed);
         self.admin.membership().set_changing(node, true);
-        let (operator, given) = (Arc::clone(self), order.clone());
+        let operator = Arc::clone(self);
+        let given = order.clone();
         let task = async move {
             while operator.serving.load(Ordering::Relaxed) != ticket {
                 operator.admin.sleep(RETRY_INTERVAL).await;

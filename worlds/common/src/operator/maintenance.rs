@@ -30,7 +30,9 @@ impl<H: AdminApi> Operator<H> {
     pub fn start_maintenance(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
         let answer = PendingEffect::default();
         let wanted = nodes.to_vec();
-        let (operator, fault, reported) = (Arc::clone(self), fault.clone(), answer.clone());
+        let operator = Arc::clone(self);
+        let fault = fault.clone();
+        let reported = answer.clone();
         let task = async move {
             let admin = operator.admin();
             for _ in 0..ATTEMPTS_MAX {

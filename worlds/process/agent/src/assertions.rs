@@ -106,7 +106,8 @@ impl Drop for AssertionInbox {
 /// Gives each new file the next number as its name. Returns when the directory is removed.
 fn rename_new_files(events: &OwnedFd, directory: &Path) {
     let mut buffer = [MaybeUninit::uninit(); 1_024];
-    let (mut events, mut count) = (inotify::Reader::new(events, &mut buffer), 0);
+    let mut events = inotify::Reader::new(events, &mut buffer);
+    let mut count = 0;
     while count < FILES_MAX {
         match events.next() {
             Ok(event) if !event.events().contains(ReadFlags::IGNORED) => {
@@ -131,7 +132,8 @@ mod tests {
         let inbox = AssertionInbox::create(top.path().join("inbox")).expect("an inbox");
         let (_, path) = AssertionInbox::variable(inbox.path());
         let files = [(); 2].map(|()| {
-            let (file, began) = (File::create(&path).expect("created"), Instant::now());
+            let file = File::create(&path).expect("created");
+            let began = Instant::now();
             while path.exists() {
                 assert!(began.elapsed() < Duration::from_secs(60), "the file is not renamed");
                 thread::sleep(Duration::from_millis(1));

@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 impl Tree {
     /// Skews the clocks of every process.
     pub(crate) fn skew_clocks(&mut self, skew: Skew) -> io::Result<()> {
-        let (image, patch) = (Image::read()?, Patch::new(skew)?);
+        let image = Image::read()?;
+        let patch = Patch::new(skew)?;
         let mut done = BTreeSet::new();
         self.while_stopped(|process| {
             if !done.contains(&process) {
@@ -53,7 +54,8 @@ impl Tree {
     /// Stops the tree briefly and calls `act` for each process, again if a thread was in the way. A paused tree stays
     /// paused, and so gets only one attempt.
     fn while_stopped(&mut self, mut act: impl FnMut(Process) -> io::Result<()>) -> io::Result<()> {
-        let (was_paused, deadline) = (self.is_paused(), Instant::now() + STOP_WITHIN);
+        let was_paused = self.is_paused();
+        let deadline = Instant::now() + STOP_WITHIN;
         while self.poll().is_none() {
             self.signal(Signal::SIGSTOP)?;
             let done = self.wait_until_stopped().and_then(|processes| {

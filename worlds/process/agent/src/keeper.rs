@@ -94,7 +94,8 @@ pub fn keep(parent: u32, words: &[OsString]) -> u8 {
 /// Runs the keeper of a job.
 pub(crate) fn keep_job() -> io::Result<u8> {
     let task = KeeperTask::read()?;
-    let (job, parent) = (&task.job, task.parent);
+    let job = &task.job;
+    let parent = task.parent;
     if let Some(server) = task.disk_server {
         mounts::join(server, job).map_err(with_context("enter the node's volatile disk"))?;
     }
@@ -197,7 +198,8 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
         dup2_stdin(&null).and_then(|()| dup2_stdout(&null))?;
     }
 
-    let (mut status, mut is_daemon) = (None, false);
+    let mut status = None;
+    let mut is_daemon = false;
     loop {
         let (pid, ended) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(pid, code)) => (pid, ExitStatus::from_raw(code << 8)),

@@ -71,7 +71,8 @@ impl Mirror {
     }
 
     fn write_file(&mut self, name: String, contents: Option<Vec<u8>>) -> io::Result<()> {
-        let (path, unfinished) = (self.directory.join(&name), self.directory.join("mirrored.new"));
+        let path = self.directory.join(&name);
+        let unfinished = self.directory.join("mirrored.new");
         match contents {
             Some(_) if self.known.len() >= FILES_MAX => return Err(io::Error::other("there are too many files")),
             Some(contents) => {
@@ -140,7 +141,8 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_read_or_written_is_an_error_and_not_a_deletion() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (path, mut mirror) = (directory.path().join("traps"), Mirror::new(directory.path().into()));
+        let path = directory.path().join("traps");
+        let mut mirror = Mirror::new(directory.path().into());
         let change = || vec![("traps".to_owned(), Some(b"[]".to_vec()))];
         mirror.write_changes(change()).expect("written");
         fs::remove_file(&path)

@@ -163,7 +163,8 @@ fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Re
         Some(options),
     )?;
     for name in entries {
-        let (from, to) = (source.join(&name), directory.join(&name));
+        let from = source.join(&name);
+        let to = directory.join(&name);
         match fs::symlink_metadata(&from) {
             Ok(metadata) if metadata.is_symlink() => symlink(fs::read_link(&from)?, &to)?,
             Ok(metadata) if metadata.is_dir() => fs::create_dir(&to).and_then(|()| bind(&from, &to))?,

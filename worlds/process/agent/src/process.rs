@@ -122,7 +122,8 @@ impl Process {
             Some(all) => all.get(&parent).cloned().unwrap_or_default(),
             None => children(parent),
         };
-        let (mut found, mut seen) = (vec![*self], BTreeSet::from([self.pid]));
+        let mut found = vec![*self];
+        let mut seen = BTreeSet::from([self.pid]);
         let mut next = 0;
         while let Some(parent) = found.get(next) {
             let new = children(parent.pid).into_iter().filter(|pid| seen.insert(*pid));
@@ -218,7 +219,8 @@ impl Stat {
         let mut fields = fields.split_ascii_whitespace();
         let state = fields.next()?.chars().next()?;
         let parent = fields.next()?.parse().ok()?;
-        let (user, system): (u64, u64) = (fields.nth(9)?.parse().ok()?, fields.next()?.parse().ok()?);
+        let user: u64 = fields.nth(9)?.parse().ok()?;
+        let system: u64 = fields.next()?.parse().ok()?;
         let started_ticks = fields.nth(6)?.parse().ok()?;
         Some(Self {
             state,

@@ -85,10 +85,8 @@ pub(crate) fn prepare(job: &Job) -> io::Result<()> {
 /// Makes `image` the root directory of this process. The job's working directory and the directories of its log and
 /// its data stay at their paths.
 pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
-    let (directory, data) = (
-        job.directory.as_deref().map(Path::new),
-        job.data.as_deref().map(Path::new),
-    );
+    let directory = job.directory.as_deref().map(Path::new);
+    let data = job.data.as_deref().map(Path::new);
     let unmoved = SYSTEM_PATHS.iter().map(Path::new).chain(job.log().parent()).chain(data);
     let mounts = unmoved
         .map(|path| (path, path.to_owned()))

@@ -202,7 +202,8 @@ impl Agent {
         let (mut receipts, writer) = io::pipe()?;
         fcntl(&receipts, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let mut tree = self.spawn(job, log, Some(writer))?;
-        let (root, pid) = (tree.root(), tree.first().pid);
+        let root = tree.root();
+        let pid = tree.first().pid;
         lock(&self.jobs).insert(id, tree);
         send(&self.replies, id, Reply::Started { root: root.pid, pid });
         let replies = self.replies.clone();
@@ -243,7 +244,8 @@ impl Agent {
         fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let began = Instant::now();
         self.watch(id, logged, move |jobs| {
-            let (mut output, mut is_late) = (Vec::new(), false);
+            let mut output = Vec::new();
+            let mut is_late = false;
             loop {
                 // Processes that the command leaves behind may keep the pipe open, so its end is not waited for.
                 let status = poll(jobs, id);
@@ -271,7 +273,8 @@ impl Agent {
         logged: mpsc::Receiver<()>,
         wait: impl FnOnce(&Jobs) -> (Option<i32>, Vec<u8>) + Send + 'static,
     ) -> io::Result<()> {
-        let (jobs, replies) = (Arc::clone(&self.jobs), self.replies.clone());
+        let jobs = Arc::clone(&self.jobs);
+        let replies = self.replies.clone();
         let watch = move || {
             let (status, output) = wait(&jobs);
             lock(&jobs).remove(&id);
@@ -293,9 +296,11 @@ impl Agent {
                 logged,
             ));
         }
-        let ((mut output, log), replies) = (io::pipe()?, self.replies.clone());
+        let (mut output, log) = io::pipe()?;
+        let replies = self.replies.clone();
         thread::Builder::new().spawn(move || {
-            let (_logging, mut bytes) = (logging, [0; 8_192]);
+            let _logging = logging;
+            let mut bytes = [0; 8_192];
             while let Ok(length @ 1..) = output.read(&mut bytes) {
                 send(&replies, id, Reply::Log(bytes[..length].to_vec()));
             }

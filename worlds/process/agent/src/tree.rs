@@ -220,7 +220,8 @@ impl Tree {
     }
 
     fn stop(&self) -> io::Result<()> {
-        let (mut seen, mut result) = (BTreeSet::new(), Ok(()));
+        let mut seen = BTreeSet::new();
+        let mut result = Ok(());
         for _ in 0..ROUNDS_MAX {
             let mut new = self.programs();
             new.retain(|process| seen.insert(*process));

@@ -64,7 +64,8 @@ impl Account {
         let id = name.parse::<u32>().ok();
         // The accounts of an image have been looked up already.
         if let (Some(user), Some(&group)) = (id, job.image_options.groups.first()) {
-            let (ids, entry) = (Ids { user, group }, None);
+            let ids = Ids { user, group };
+            let entry = None;
             return Ok(Some(Self { ids, entry }));
         }
         // `getpwnam` would load NSS modules, which crashes a static binary. `getent` finds network accounts instead.

@@ -144,7 +144,8 @@ impl Image {
 
     /// Skews the clocks of a process that was sent SIGSTOP. Fails with `WouldBlock` if a thread is in the way.
     pub(crate) fn skew(&self, process: Process, Patch(code): &Patch) -> io::Result<()> {
-        let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
+        let memory = memory(process)?;
+        let start = idle_vdso(process)?.start;
         if !self.is_mapped(&memory, start)? {
             return Err(unusable("it is not a 64-bit program".to_owned()));
         }
@@ -160,7 +161,8 @@ impl Image {
     /// Returns whether a process has skewed clocks, which it may have inherited.
     pub(crate) fn is_skewed(&self, process: Process) -> bool {
         let inspect = || -> io::Result<bool> {
-            let (memory, start) = (memory(process)?, vdso(&process.pid.to_string())?.start);
+            let memory = memory(process)?;
+            let start = vdso(&process.pid.to_string())?.start;
             let mut is_changed = false;
             for &(at, _) in &self.functions {
                 let mut now = [0; JUMP_BYTES];
@@ -174,7 +176,8 @@ impl Image {
 
     /// Restores the clocks, under the same conditions as [`Image::skew`].
     pub(crate) fn restore(&self, process: Process) -> io::Result<()> {
-        let (memory, start) = (memory(process)?, idle_vdso(process)?.start);
+        let memory = memory(process)?;
+        let start = idle_vdso(process)?.start;
         let restore = |&(at, _): &(usize, _)| memory.write_all_at(&self.bytes[at..at + JUMP_BYTES], start + at as u64);
         self.functions.iter().try_for_each(restore)
     }
@@ -261,14 +264,18 @@ fn function(image: &[u8], name: &str) -> Option<u64> {
         Some(part.iter().rev().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
     };
     const DYNAMIC_SYMBOLS: u64 = 11;
-    let (sections, size, count) = (number(0x28, 8)?, number(0x3a, 2)?, number(0x3c, 2)?);
+    let sections = number(0x28, 8)?;
+    let size = number(0x3a, 2)?;
+    let count = number(0x3c, 2)?;
     let section = |index: u64| sections.checked_add(index.checked_mul(size)?);
     for index in 0..count {
         let at = section(index)?;
         if number(at + 4, 4)? != DYNAMIC_SYMBOLS {
             continue;
         }
-        let (symbols, length, strings) = (number(at + 0x18, 8)?, number(at + 0x20, 8)?, number(at + 0x28, 4)?);
+        let symbols = number(at + 0x18, 8)?;
+        let length = number(at + 0x20, 8)?;
+        let strings = number(at + 0x28, 4)?;
         let strings = number(section(strings)? + 0x18, 8)?;
         for symbol in (symbols..symbols.checked_add(length)?).step_by(24) {
             let called = image.get(usize::try_from(strings.checked_add(number(symbol, 4)?)?).ok()?..)?;
@@ -317,7 +324,8 @@ mod tests {
         /// Asserts that each clock of the child is what `expected` makes of a true time during the question.
         #[track_caller]
         fn shows(&mut self, expected: impl Fn(usize, i128) -> [i128; 2]) {
-            let (before, mut line) = (clocks(), String::new());
+            let before = clocks();
+            let mut line = String::new();
             writeln!(self.0.stdin.as_ref().expect("piped")).expect("written");
             self.1.read_line(&mut line).expect("read");
             let after = clocks();

@@ -65,7 +65,8 @@ impl Contents {
         }
         for (number, page) in self.pages.range(offset / PAGE..=(end - 1) / PAGE) {
             let start = number * PAGE;
-            let (from, to) = (offset.max(start), end.min(start + PAGE));
+            let from = offset.max(start);
+            let to = end.min(start + PAGE);
             let part = &page[(from - start) as usize..(to - start) as usize];
             bytes[(from - offset) as usize..(to - offset) as usize].copy_from_slice(part);
         }
@@ -139,7 +140,8 @@ impl Contents {
 
     /// Fills a range with zeros without changing the length.
     pub(crate) fn zero(&mut self, file: &File, bytes: Range<u64>) -> io::Result<()> {
-        let (mut at, end) = (bytes.start, bytes.end.min(self.length));
+        let mut at = bytes.start;
+        let end = bytes.end.min(self.length);
         while at < end {
             let to = end.min((at / PAGE + 1) * PAGE);
             if self.is_allocated(file, at..to) {
@@ -157,7 +159,8 @@ impl Contents {
             let end = range.end.min(length).max(range.start);
             for (number, page) in self.pages.range(range.start / PAGE..end.div_ceil(PAGE)) {
                 let start = number * PAGE;
-                let (from, to) = (range.start.max(start), end.min(start + PAGE));
+                let from = range.start.max(start);
+                let to = end.min(start + PAGE);
                 file.write_all_at(&page[(from - start) as usize..(to - start) as usize], from)?;
             }
         }
@@ -234,12 +237,14 @@ mod tests {
         fn readers_see_all_and_a_power_failure_leaves_what_was_synced(steps in prop::collection::vec(step(), 1..25)) {
             let file = tempfile::tempfile()?;
             let mut contents = Contents::of(&file)?;
-            let (mut seen, mut durable) = (Vec::new(), Vec::new());
+            let mut seen = Vec::new();
+            let mut durable = Vec::new();
             for step in steps {
                 match step {
                     Step::Write { offset, bytes } => {
                         contents.write(&file, offset, &bytes)?;
-                        let (start, end) = (offset as usize, offset as usize + bytes.len());
+                        let start = offset as usize;
+                        let end = offset as usize + bytes.len();
                         if !bytes.is_empty() {
                             seen.resize(seen.len().max(end), 0);
                             seen[start..end].copy_from_slice(&bytes);

@@ -111,7 +111,8 @@ impl Mounted {
             Err(error) => fail(format_args!("the disk stopped serving requests: {error}")),
         });
         if disk.is_paced() {
-            let (data, control) = (data.to_owned(), control.clone());
+            let data = data.to_owned();
+            let control = control.clone();
             thread::spawn(move || serve_writebacks(&data, &control));
         }
         let served = disk.clone();
@@ -189,7 +190,8 @@ pub fn run(data: &Path, control: Control, program: &mut Command) -> Result<ExitS
 
 /// Moves this process into its own mount namespace, whose mounts are invisible elsewhere.
 fn enter_namespace() -> io::Result<()> {
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     if user.is_root() {
         unshare(CloneFlags::CLONE_NEWNS)?;
     } else {

@@ -55,7 +55,8 @@ impl Journal {
 
 /// Atomically gives `path` the contents of a deleted file. `before` runs once the copy is complete.
 fn restore(path: &Path, mut deleted: &File, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    let (unfinished, metadata) = (path.with_file_name(".tribunal-restored"), deleted.metadata()?);
+    let unfinished = path.with_file_name(".tribunal-restored");
+    let metadata = deleted.metadata()?;
     let mut file = File::create(&unfinished)?;
     io::copy(&mut deleted, &mut file)?;
     fchown(&file, Some(metadata.uid()), Some(metadata.gid()))?;

@@ -275,7 +275,8 @@ impl Control {
     /// If the recording cannot be read.
     pub fn recorded_operations(&self, bytes_max: u64) -> io::Result<Vec<FileOperation>> {
         let size = self.recorded_bytes().min(bytes_max);
-        let (mut operations, mut end) = (Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut end = 0;
         if size == 0 {
             return Ok(operations);
         }
@@ -294,7 +295,8 @@ impl Control {
         {
             let mut operation: FileOperation = postcard::from_bytes(&header).map_err(io::Error::other)?;
             position += (8 + header.len() + data.len()) as u64;
-            (operation.data, operation.end) = (data, position);
+            operation.data = data;
+            operation.end = position;
             operations.push(operation);
         }
         Ok(operations)

@@ -313,7 +313,8 @@ impl Filesystem for Disk {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let (mut written, length) = (self.lock().write(number, offset, bytes), bytes.len() as u32);
+        let mut written = self.lock().write(number, offset, bytes);
+        let length = bytes.len() as u32;
         // A kill stops the program's own writes, but not the writeback of pages that it has already changed.
         if written == Err(Errno::EINTR) && origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
             written = self.lock().write(number, offset, bytes);

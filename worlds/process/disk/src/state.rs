@@ -184,7 +184,8 @@ impl DiskState {
     }
 
     pub(crate) fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
-        let (name, range) = (self.name(number), offset..offset.saturating_add(bytes.len() as u64));
+        let name = self.name(number);
+        let range = offset..offset.saturating_add(bytes.len() as u64);
         self.before("write", &[&name])?;
         let open = self.nodes.file(number)?;
         self.injector
@@ -454,7 +455,8 @@ impl DiskState {
         }
         let from = self.nodes.path(from.0)?.join(from.1);
         let to = self.nodes.path(to.0)?.join(to.1);
-        let (old, new) = (self.nodes.below(&from), self.nodes.below(&to));
+        let old = self.nodes.below(&from);
+        let new = self.nodes.below(&to);
         let target = fs::symlink_metadata(&new).ok();
         if flags.contains(RenameFlags::RENAME_NOREPLACE) && target.is_some() {
             return Err(Errno::EEXIST);

@@ -126,7 +126,8 @@ impl Manifest {
         let config = read_small(archive.file(&config)?)?;
         let Config { platform, rootfs, .. } = Config::parse(&config)?;
         if !platform.is_native() {
-            let (theirs, ours) = (format!("{}/{}", platform.os, platform.architecture), architecture());
+            let theirs = format!("{}/{}", platform.os, platform.architecture);
+            let ours = architecture();
             return Err(invalid(format!(
                 "it is built for {theirs:?}; build or pull it with `--platform linux/{ours}`"
             )));
@@ -164,7 +165,8 @@ fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
 }
 
 fn only<T>(images: Vec<T>) -> io::Result<T> {
-    let (count, ours) = (images.len(), architecture());
+    let count = images.len();
+    let ours = architecture();
     let found = <[T; 1]>::try_from(images).map(|[image]| image);
     found.map_err(|_| invalid(format!("it contains {count} images for linux/{ours}; save exactly one")))
 }

@@ -77,7 +77,8 @@ fn open(archive: &[u8], scratch: &Path) -> io::Result<Image> {
 
 /// Returns each regular file below `root` as `PATH=CONTENT`.
 fn files(root: &Path) -> Vec<String> {
-    let (mut found, mut remaining) = (Vec::new(), vec![root.to_owned()]);
+    let mut found = Vec::new();
+    let mut remaining = vec![root.to_owned()];
     while let Some(path) = remaining.pop() {
         let kind = fs::symlink_metadata(&path).unwrap();
         if kind.is_dir() {
@@ -136,7 +137,8 @@ fn later_layers_replace_and_delete_files() {
 
 #[test]
 fn links_and_parent_directories_stay_inside_the_image() {
-    let (scratch, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let scratch = tempfile::tempdir().unwrap();
+    let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("mine"), "0").unwrap();
     let layer = tar(&[
         (Symlink, "absolute", outside.path().as_os_str().as_encoded_bytes()),

@@ -48,7 +48,8 @@ impl Drop for Cut {
 
 /// Returns the routes between a node and its clients in this direction.
 fn routes(node: NodeId, direction: Direction) -> Vec<(Site, Site)> {
-    let (inbound, outbound) = ((Site::Clients, Site::Node(node)), (Site::Node(node), Site::Clients));
+    let inbound = (Site::Clients, Site::Node(node));
+    let outbound = (Site::Node(node), Site::Clients);
     match direction {
         Direction::Both => vec![inbound, outbound],
         Direction::Inbound => vec![inbound],
@@ -82,7 +83,8 @@ impl ClientCuts {
 
     /// Returns the traffic that the cuts of these nodes have blocked.
     pub(crate) fn effect(&self, nodes: &[NodeId]) -> Effect {
-        let (mut connections, mut bytes) = (0, 0);
+        let mut connections = 0;
+        let mut bytes = 0;
         for (node, cut) in self.lock().iter().filter(|(node, _)| nodes.contains(node)) {
             connections += cut.waiting.len();
             for route in routes(*node, cut.direction) {

@@ -35,7 +35,8 @@ impl<T> ActiveFaults<T> {
 
     /// Adds a fault. Call this before the fault starts, so that it is undone even if only a part of it succeeds.
     pub(super) fn add(&self, fault: &Fault, nodes: &[NodeId], state: T) {
-        let (fault, nodes) = (fault.clone(), nodes.to_vec());
+        let fault = fault.clone();
+        let nodes = nodes.to_vec();
         self.lock().push(ActiveFault { fault, nodes, state });
     }
 

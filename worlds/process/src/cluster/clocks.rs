@@ -84,7 +84,8 @@ impl ClockFaults {
 
     /// Returns whether every affected node has clocks of its own.
     pub(super) async fn effect(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
-        let (mut pids, mut others) = (Vec::new(), Vec::new());
+        let mut pids = Vec::new();
+        let mut others = Vec::new();
         for (node, _) in self.skewed_for(nodes) {
             others.extend((!nodes.contains(&node)).then(|| node.to_string()));
             match change_clocks(supervisor, node, ClockChange::Nothing).await {

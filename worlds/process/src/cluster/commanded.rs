@@ -116,7 +116,9 @@ impl CommandFaults {
             return commands.run(&monitor.probes.commands, commands.start, nodes).await;
         }
         // A request such as a compaction must not delay a trigger, or its own file operations could never be hit.
-        let (shared, own, targets) = (Arc::clone(monitor), fault.clone(), nodes.to_vec());
+        let shared = Arc::clone(monitor);
+        let own = fault.clone();
+        let targets = nodes.to_vec();
         let task = monitor.supervisor.harness.spawn("a fault's command", async move {
             let runner = &shared.probes.commands;
             match FaultCommands::of(runner.layout(), &own) {

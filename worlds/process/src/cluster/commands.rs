@@ -123,7 +123,8 @@ impl CommandRunner {
 
     /// Runs a command to its end, and returns the beginning of its output.
     pub(super) async fn run(&self, call: Invocation<'_>) -> Result<String, CommandError> {
-        let (program, words) = (call.command.program().to_owned(), call.command.render(&call.values));
+        let program = call.command.program().to_owned();
+        let words = call.command.render(&call.values);
         let output = match call.node.filter(|_| !self.layout().config.system.is_running()) {
             Some(node) => {
                 let job = self.launcher.job(call.file, node, words, call.log.clone());

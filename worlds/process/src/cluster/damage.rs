@@ -163,7 +163,9 @@ fn replace(path: &Path, older: &Path, newer: PathBuf) -> io::Result<FileChange> 
 /// Returns the digest of a file without its trailing zeros.
 fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
     let file = File::open(path)?;
-    let (mut rest, mut block, mut digest) = ((&file).take(written_length(&file)?), vec![0; 1 << 16], Sha256::new());
+    let mut rest = (&file).take(written_length(&file)?);
+    let mut block = vec![0; 1 << 16];
+    let mut digest = Sha256::new();
     while let length @ 1.. = rest.read(&mut block)? {
         digest.update(&block[..length]);
     }
@@ -301,7 +303,8 @@ fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(
 
 /// Returns whether files of these nodes were damaged.
 pub(super) fn effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
-    let (mut table, mut proofs) = (supervisor.lock(), Vec::new());
+    let mut table = supervisor.lock();
+    let mut proofs = Vec::new();
     for &node in nodes {
         match table
             .node(node)

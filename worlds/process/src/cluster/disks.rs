@@ -211,7 +211,8 @@ fn try_disk(trampoline: &Path) -> io::Result<()> {
     if !helper::is_tribunal(trampoline) {
         return Err(io::Error::other(helper::INSTALL));
     }
-    let (data, control) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let data = tempfile::tempdir()?;
+    let control = tempfile::tempdir()?;
     let output = helper::command(trampoline, Some((data.path(), control.path())))
         .arg("true")
         .output()?;

@@ -77,8 +77,10 @@ impl Launcher {
 
     /// Returns the job that starts a node of etcd or of the bundled store.
     fn etcd_node_job(&self, node: &Node, incarnation: Incarnation) -> Job {
-        let (layout, id) = (&self.layout, node.id);
-        let (config, system) = (&layout.config, layout.system(node.is_upgraded));
+        let layout = &self.layout;
+        let id = node.id;
+        let config = &layout.config;
+        let system = layout.system(node.is_upgraded);
         // At each start, founders get the list of all founders, and other members get the current members.
         let mut peers: BTreeSet<NodeId> = match node.has_joined {
             true => layout.members().into_iter().collect(),
@@ -114,7 +116,8 @@ impl Launcher {
     /// Returns the job that starts a node of a system file.
     fn file_node_job(&self, file: &SystemFile, node: &Node) -> Result<Job, WorldError> {
         let details = &self.layout.details;
-        let (role, values) = (details.roles.of(node.id), self.values(file, node.id));
+        let role = details.roles.of(node.id);
+        let values = self.values(file, node.id);
         self.write_files(file, node.id, &values)?;
         let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
         let bootstrap = role

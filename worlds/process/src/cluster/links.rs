@@ -217,7 +217,8 @@ impl ClusterNetwork {
         let Some(mut paths) = bypasses.flatten() else {
             return effect;
         };
-        let (processes, run_dir) = (lock(&self.processes).clone(), self.layout.config.run_dir.clone());
+        let processes = lock(&self.processes).clone();
+        let run_dir = self.layout.config.run_dir.clone();
         let pairs = self.faults.with(fault, nodes, |active| {
             Vec::from_iter(active.state.pairs.iter().copied())
         });
@@ -308,7 +309,8 @@ fn unverified(path: &str) -> Effect {
 impl LinkFault {
     /// Returns the proof from the counters of the switch or of the proxies.
     fn proof(&self, layout: &Layout, links: Option<&Links>) -> Effect {
-        let (ImpairedLinks { pairs, rule, .. }, effect) = (&self.state, degradation(&self.fault));
+        let ImpairedLinks { pairs, rule, .. } = &self.state;
+        let effect = degradation(&self.fault);
         let affected = |&(from, to): &Pair| match (rule, links) {
             (Some(rule), _) => rule.affected((Site::Node(from), Site::Node(to))),
             (None, Some(links)) if effect.is_some() => links.touched(from, to),

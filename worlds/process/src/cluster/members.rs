@@ -61,9 +61,12 @@ impl MemberChanges {
             all.push(Arc::clone(&change));
         }
         monitor.supervisor.layout.membership.set_changing(node, true);
-        let (harness, monitor, turn) = (&monitor.supervisor.harness, Arc::clone(monitor), Arc::clone(&self.turn));
+        let harness = &monitor.supervisor.harness;
+        let monitor = Arc::clone(monitor);
+        let turn = Arc::clone(&self.turn);
         harness.spawn("a membership change", async move {
-            let (_turn, layout) = (turn.lock().await, &monitor.supervisor.layout);
+            let _turn = turn.lock().await;
+            let layout = &monitor.supervisor.layout;
             if let (Some(file), Some(commands)) = (layout.file(), &layout.details.membership) {
                 let task = ChangeTask {
                     monitor: &monitor,
@@ -161,7 +164,8 @@ impl ChangeTask<'_> {
     }
 
     async fn remove(&self) -> Result<String, FaultError> {
-        let (supervisor, node) = (self.supervisor, self.change.node);
+        let supervisor = self.supervisor;
+        let node = self.change.node;
         supervisor.lock().node(node).is_leaving = true;
         let proof = self.apply("remove", &self.commands.remove, false).await?;
         supervisor.layout.membership.remove(node);
@@ -172,7 +176,8 @@ impl ChangeTask<'_> {
     }
 
     async fn add(&self) -> Result<String, FaultError> {
-        let (supervisor, node) = (self.supervisor, self.change.node);
+        let supervisor = self.supervisor;
+        let node = self.change.node;
         if self.commands.start_first {
             self.start_node().await?;
         }
@@ -188,7 +193,8 @@ impl ChangeTask<'_> {
     /// Starts the node with an empty data directory, and waits until it is ready or has exited. Faults do not hit it
     /// meanwhile, because few stores promise that a first start can be interrupted.
     async fn start_node(&self) -> Result<(), FaultError> {
-        let (supervisor, node) = (self.supervisor, self.change.node);
+        let supervisor = self.supervisor;
+        let node = self.change.node;
         loop {
             let started = self
                 .monitor
@@ -250,7 +256,9 @@ impl ChangeTask<'_> {
 
     /// Runs a command on another member that is reachable, preferably the leader.
     async fn command(&self, command: &Template) -> Result<String, FaultError> {
-        let (layout, probes, node) = (&self.supervisor.layout, &self.monitor.probes, self.change.node);
+        let layout = &self.supervisor.layout;
+        let probes = &self.monitor.probes;
+        let node = self.change.node;
         let members = layout.serving(layout.members());
         let leader = probes.clients.leader.get().filter(|leader| members.contains(leader));
         let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
@@ -275,7 +283,8 @@ impl ChangeTask<'_> {
 /// Returns true if `word` occurs in `text`, and not as a part of a longer name or number.
 fn has_word(text: &str, word: &str) -> bool {
     text.match_indices(word).any(|(start, _)| {
-        let (before, after) = (&text[..start], &text[start + word.len()..]);
+        let before = &text[..start];
+        let after = &text[start + word.len()..];
         !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
     })
 }

@@ -105,7 +105,8 @@ impl Monitor {
         let running = |node: &Node| node.process()?.is_running().then_some((node.id, node.incarnation));
         let running: Vec<_> = self.supervisor.reap().nodes().filter_map(running).collect();
         let responses = join_all(running.iter().map(|(node, _)| self.status(*node))).await;
-        let (mut table, mut statuses) = (self.supervisor.lock(), Statuses::new());
+        let mut table = self.supervisor.lock();
+        let mut statuses = Statuses::new();
         for ((id, incarnation), response) in running.into_iter().zip(responses) {
             // Since the request, it may have been killed or even restarted.
             if table.node(id).incarnation != incarnation || !table.node(id).is_up() {

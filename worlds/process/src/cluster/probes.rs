@@ -125,7 +125,8 @@ impl Probes {
     /// Runs a probe on a node, and returns its output.
     pub(super) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
         let details = &self.commands.layout().details;
-        let (role, timeouts) = (details.roles.of(node), &details.timeouts);
+        let role = details.roles.of(node);
+        let timeouts = &details.timeouts;
         let (command, timeout) = match probe {
             Probe::Ready => {
                 let common = file.ready.as_ref().filter(|_| role.serves_clients);

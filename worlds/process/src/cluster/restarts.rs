@@ -21,7 +21,8 @@ impl RestartFaults {
         fault: &Fault,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        let (layout, is_upgrade) = (&supervisor.layout, matches!(fault, Fault::Upgrade { .. }));
+        let layout = &supervisor.layout;
+        let is_upgrade = matches!(fault, Fault::Upgrade { .. });
         if is_upgrade {
             if layout.config.upgrade_to.is_none() {
                 return Err(fault_error("there is no other version to run"));

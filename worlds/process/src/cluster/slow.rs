@@ -37,7 +37,8 @@ pub(super) struct SlowFaults(ActiveFaults<Throttle>);
 impl SlowFaults {
     /// Starts to stop nodes for `percent` of the time.
     pub(super) fn start(&self, supervisor: &Arc<Supervisor>, fault: &Fault, percent: u32, nodes: &[NodeId]) {
-        let ((alive, ended), stops) = (watch::channel(()), Arc::<AtomicU32>::default());
+        let (alive, ended) = watch::channel(());
+        let stops = Arc::<AtomicU32>::default();
         let task = throttle(
             Arc::clone(supervisor),
             nodes.to_vec(),

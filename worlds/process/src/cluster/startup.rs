@@ -19,8 +19,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the nodes, and waits until the cluster can serve clients. Each stage may take the configured start timeout.
 pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
-    let (nodes, layout) = (&monitor.supervisor, &monitor.supervisor.layout);
-    let (system, timeout) = (&layout.config.system, layout.config.start_timeout);
+    let nodes = &monitor.supervisor;
+    let layout = &monitor.supervisor.layout;
+    let system = &layout.config.system;
+    let timeout = layout.config.start_timeout;
     if let Some(declared) = &monitor.probes.clients.declared {
         declared.tls().map_err(|error| layout.client_error(&error))?;
     }
@@ -46,7 +48,8 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
 }
 
 async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
-    let (layout, commands) = (&monitor.supervisor.layout, &monitor.probes.commands);
+    let layout = &monitor.supervisor.layout;
+    let commands = &monitor.probes.commands;
     for image in layout.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
         monitor.supervisor.harness.wait_for("an image to be unpacked");
         image.unpack(&file.folder, &layout.config.trampoline).await?;
@@ -155,7 +158,8 @@ async fn set_up_built_in(
     node: NodeId,
     timeout: Duration,
 ) -> Result<(), WorldError> {
-    let (layout, deadline) = (&monitor.supervisor.layout, Instant::now() + timeout);
+    let layout = &monitor.supervisor.layout;
+    let deadline = Instant::now() + timeout;
     while let Err(error) = client.set_up().await {
         monitor.check_startup()?;
         if layout.config.system.is_running() || !matches!(error, ClientError::Server(_)) {
@@ -194,7 +198,8 @@ async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration
 
 /// Waits for the first leader, if clients need one.
 async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
-    let (layout, deadline) = (&monitor.supervisor.layout, Instant::now() + timeout);
+    let layout = &monitor.supervisor.layout;
+    let deadline = Instant::now() + timeout;
     monitor.supervisor.harness.wait_for("`leader` to name a node");
     while layout.details.route == Route::Leader
         && file.leader.is_some()

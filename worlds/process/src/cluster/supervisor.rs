@@ -95,7 +95,8 @@ impl NodeTable {
         signal: Signal,
         mark: impl Fn(&mut NodeProcess),
     ) -> Result<Vec<NodeId>, WorldError> {
-        let (mut reached, mut failed) = (Vec::new(), None);
+        let mut reached = Vec::new();
+        let mut failed = None;
         for &id in nodes {
             let Some(process) = self.node(id).process_mut() else {
                 continue;
@@ -174,8 +175,11 @@ impl Supervisor {
 
     /// Records the exit of a node whose process has ended, and returns the exit if it was a crash.
     fn reap_node(&self, node: &mut Node, is_closed: bool) -> Option<UnexpectedExit> {
-        let (id, incarnation, process) = (node.id, node.incarnation, node.process()?);
-        let (pid, status) = (process.program.pid(), process.program.poll()?);
+        let id = node.id;
+        let incarnation = node.incarnation;
+        let process = node.process()?;
+        let pid = process.program.pid();
+        let status = process.program.poll()?;
         self.harness
             .log(|| tracing::info!(node = %id, pid, %status, "node exited"));
         self.ensure_evidence(id, incarnation);
@@ -322,7 +326,8 @@ impl Supervisor {
         self.harness
             .log(|| tracing::info!(node = %id, %incarnation, pid, "node started"));
         self.network.set_process(id, program.root());
-        (node.incarnation, node.lifecycle) = (incarnation, Lifecycle::Up(NodeProcess::new(program)));
+        node.incarnation = incarnation;
+        node.lifecycle = Lifecycle::Up(NodeProcess::new(program));
         if incarnation > Incarnation(0) {
             table.restarted = Some(id);
         }
@@ -333,7 +338,8 @@ impl Supervisor {
 
     /// Starts those of `nodes` that are down because of a fault. With `also_crashed`, it starts all that are down.
     pub(super) fn restart(&self, nodes: &[NodeId], also_crashed: bool) -> Result<(), WorldError> {
-        let (mut table, mut result) = (self.reap(), Ok(()));
+        let mut table = self.reap();
+        let mut result = Ok(());
         for &id in nodes {
             let is_due =
                 matches!(table.node(id).lifecycle, Lifecycle::Down { is_expected, .. } if is_expected || also_crashed);
@@ -444,7 +450,9 @@ impl Supervisor {
         self.kill(&[id]).await?;
         let mut table = self.lock();
         let node = table.node(id);
-        (node.lifecycle, node.is_leaving, node.damage) = (Lifecycle::Removed, false, None);
+        node.lifecycle = Lifecycle::Removed;
+        node.is_leaving = false;
+        node.damage = None;
         remove_directory(&self.layout.data(id))
     }
 

@@ -171,7 +171,8 @@ impl Target for ClusterTarget {
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {
-        let (config, network) = (&self.supervisor.layout.config, &self.supervisor.network);
+        let config = &self.supervisor.layout.config;
+        let network = &self.supervisor.network;
         let mut kinds = config.system.kinds();
         kinds.extend(network.dialer.network().iter().flat_map(|_| PRIVATE_FAULTS));
         kinds
@@ -192,7 +193,8 @@ impl Target for ClusterTarget {
     }
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        let supervisor = &self.supervisor;
+        let faults = &self.faults;
         supervisor
             .harness
             .log(|| tracing::info!(kind = %fault_name(fault), ?nodes, "starting a fault"));
@@ -227,7 +229,8 @@ impl Target for ClusterTarget {
     }
 
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        let supervisor = &self.supervisor;
+        let faults = &self.faults;
         if faults.commands.was_overtaken(fault, nodes) {
             return Effect::Proved("its command was running when a trigger fired".to_owned());
         }
@@ -253,7 +256,8 @@ impl Target for ClusterTarget {
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let (supervisor, faults) = (&self.supervisor, &self.faults);
+        let supervisor = &self.supervisor;
+        let faults = &self.faults;
         supervisor
             .harness
             .log(|| tracing::info!(kind = %fault_name(fault), ?nodes, "ending a fault"));
@@ -298,7 +302,9 @@ impl Target for ClusterTarget {
     /// Also starts nodes that exited by themselves; one that exits again stays down. Membership changes in progress are
     /// completed.
     async fn heal(&mut self) -> Result<(), FaultError> {
-        let (supervisor, faults, nodes) = (&self.supervisor, &self.faults, &self.supervisor.layout.nodes);
+        let supervisor = &self.supervisor;
+        let faults = &self.faults;
+        let nodes = &self.supervisor.layout.nodes;
         supervisor.network.client_cuts.heal(nodes);
         faults.slow.stop(None).await;
         // Every step runs even if an earlier one has failed, so that as much as possible is undone.

@@ -102,7 +102,8 @@ impl Host for Container {
             let id = id.filter(|_| self.is_attached.load(Ordering::SeqCst));
             let id = id.ok_or_else(|| self.failure()(io::Error::other("the container is not up")))?;
             let words = [&[OsString::from("exec"), id.into()], job.words()].concat();
-            let (project, log) = (Arc::clone(&self.project), append_to(job.log())?);
+            let project = Arc::clone(&self.project);
+            let log = append_to(job.log())?;
             let ran = self
                 .project
                 .harness
@@ -269,7 +270,8 @@ impl ContainerMonitor {
         let is_alive = || root.is_some_and(|root| root.is_alive());
         let logs = self.follow(logs);
         let mut logs = logs.map_err(ComposeError::io("follow the log"))?;
-        let (mut is_killed, mut is_following) = (false, true);
+        let mut is_killed = false;
+        let mut is_following = true;
         while is_alive() && !engine.is_closed() {
             match requests.recv_timeout(POLL_INTERVAL) {
                 Ok(Request::Signal(signal)) => match self.send(signal) {

@@ -14,10 +14,8 @@ use crate::network::{NetworkMode, PrivateNetwork, Wiring};
 impl HostKind for Compose {
     /// Creates the switch and the host of the clients. Each container is attached when it has started.
     fn open(&self, config: &ClusterConfig, _: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
-        let (file, count) = (
-            config.system.file().ok_or(WorldError::Closed)?,
-            config.nodes.saturating_add(config.spares),
-        );
+        let file = config.system.file().ok_or(WorldError::Closed)?;
+        let count = config.nodes.saturating_add(config.spares);
         let project = Arc::new(Project::prepare(
             file,
             self,
@@ -26,14 +24,13 @@ impl HostKind for Compose {
             &config.run_dir,
         )?);
         let addresses = Addresses::claim_with_ports(config.nodes, config.base_port)?;
-        let (directory, chosen) = (config.run_dir.join("network"), project.addresses().clone());
+        let directory = config.run_dir.join("network");
+        let chosen = project.addresses().clone();
         let network = PrivateNetwork::routed(&config.trampoline, &directory, chosen, project.names(), config.seed);
         let wiring = Wiring::private(network, addresses, nodes)?;
         let open = |&node| Box::new(Container::new(Arc::clone(&project), node, wiring.links.dialer())) as Box<dyn Host>;
-        let (hosts, timeout) = (
-            nodes.iter().map(open).collect(),
-            config.system.details()?.timeouts.build,
-        );
+        let hosts = nodes.iter().map(open).collect();
+        let timeout = config.system.details()?.timeouts.build;
         let dialer = wiring.links.dialer();
         Ok(Deployment {
             // The nodes then take their containers over.

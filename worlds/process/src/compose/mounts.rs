@@ -151,9 +151,11 @@ impl PrivateMounts {
         if !host_path.exists() {
             return fs::create_dir_all(private);
         }
-        let (mut pending, mut bytes) = (vec![host_path.to_owned()], 0);
+        let mut pending = vec![host_path.to_owned()];
+        let mut bytes = 0;
         while let Some(from) = pending.pop() {
-            let (metadata, to) = (fs::symlink_metadata(&from)?, self.private_path(&from));
+            let metadata = fs::symlink_metadata(&from)?;
+            let to = self.private_path(&from);
             bytes += metadata.len().max(BLOCK_BYTES);
             if mode == MountMode::Copy && bytes > COPY_BYTES_MAX {
                 return Err(io::Error::other("it is larger than 1 GiB"));
@@ -209,7 +211,9 @@ fn choose_mode(
     }
     let writer = group.iter().find(|bind| bind.entry["read_only"] != true);
     let bind = writer.unwrap_or(&group[0]);
-    let (service, host_path, target) = (bind.service.to_owned(), bind.host_path.clone(), bind.target.clone());
+    let service = bind.service.to_owned();
+    let host_path = bind.host_path.clone();
+    let target = bind.target.clone();
     // The engine would create a missing directory, even for a read-only mount.
     let Ok(metadata) = fs::metadata(&host_path) else {
         return Ok(MountMode::Empty);

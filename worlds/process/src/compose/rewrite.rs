@@ -396,7 +396,8 @@ mod tests {
         config["services"]["a"]["depends_on"] = json!({"b": {"condition": "service_started"}});
         let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
         let rewritten = rewrite(config, &["b-1".to_owned(), "b-2".to_owned()], "me", spare).expect("valid");
-        let (services, text) = (&rewritten.config["services"], rewritten.config.to_string());
+        let services = &rewritten.config["services"];
+        let text = rewritten.config.to_string();
         assert!(!text.contains("external") && !text.contains("replicas"), "{text}");
         assert_eq!(
             services["b-2"]["networks"]["default"]["aliases"],

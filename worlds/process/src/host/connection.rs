@@ -100,7 +100,8 @@ impl Connection {
             })),
             frames: Arc::default(),
         };
-        let (frames, reader) = (Arc::clone(&connection.frames), connection.clone());
+        let frames = Arc::clone(&connection.frames);
+        let reader = connection.clone();
         // If a write fails, the agent has gone, and the reader finds out why.
         Harness::current().spawn_thread(NAME, move || write_orders(&outbox, input, &frames))?;
         Harness::current().spawn_thread(NAME, move || reader.receive(output))?;
@@ -125,7 +126,8 @@ impl Connection {
 
     pub(crate) fn start(&self, job: Job, is_local: bool) -> Result<Arc<dyn Running>, WorldError> {
         let failed = failure(&job);
-        let (ending, (started, answer)) = (Arc::new(OnceLock::new()), mpsc::channel());
+        let ending = Arc::new(OnceLock::new());
+        let (started, answer) = mpsc::channel();
         let ended = Arc::clone(&ending);
         let id = self.send(Order::Start(job), move |reply| {
             let status = match reply {
@@ -176,7 +178,8 @@ impl Connection {
 
     /// Runs a short command and blocks until it has exited.
     pub(crate) fn run_blocking(&self, job: Job) -> io::Result<ExitStatus> {
-        let (within, output_max) = (REPLY_TIMEOUT, 0);
+        let within = REPLY_TIMEOUT;
+        let output_max = 0;
         match self.call(Order::Run {
             job,
             within,

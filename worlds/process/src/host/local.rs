@@ -50,7 +50,8 @@ pub(super) struct ThisMachine;
 impl HostKind for ThisMachine {
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
         let wiring = Wiring::new(config, mode, nodes)?;
-        let (dialer, spawner) = (wiring.links.dialer(), Spawner::new(config.trampoline.clone())?);
+        let dialer = wiring.links.dialer();
+        let spawner = Spawner::new(config.trampoline.clone())?;
         let has_namespaces = dialer.network().is_some() || !may_need_sudo(config);
         let open = |&node| -> Box<dyn Host> {
             Box::new(LocalHost {
@@ -116,7 +117,8 @@ impl LocalHost {
     }
 
     fn start_thread(&self) -> io::Result<Agent> {
-        let ((orders, input), (output, replies)) = (io::pipe()?, io::pipe()?);
+        let (orders, input) = io::pipe()?;
+        let (output, replies) = io::pipe()?;
         let setpriv = self.helper.clone();
         let serve = move || tribunal_agent::serve_embedded(setpriv, orders, replies);
         let thread = self.harness.spawn_thread("a node's agent", serve)?;

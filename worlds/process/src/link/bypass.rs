@@ -67,7 +67,8 @@ pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
 pub(crate) fn find(sockets: &[Socket], cut: &BTreeSet<Pair>, ports: impl Fn(NodeId) -> [u16; 3]) -> Option<String> {
     let of_kind = |kind| sockets.iter().filter(move |socket| socket.kind == kind);
     for listener in of_kind(Kind::Listener) {
-        let (to, at) = (listener.node, listener.local);
+        let to = listener.node;
+        let at = listener.local;
         for Socket { node: from, remote, .. } in of_kind(Kind::Connection) {
             let is_reached = *remote == at || at.ip().is_unspecified() && remote.port() == at.port();
             // A connection carries data in both directions.
@@ -78,7 +79,8 @@ pub(crate) fn find(sockets: &[Socket], cut: &BTreeSet<Pair>, ports: impl Fn(Node
     }
     let is_separated = |socket: &&Socket| cut.iter().any(|(from, to)| [from, to].contains(&&socket.node));
     sockets.iter().filter(is_separated).find_map(|socket| {
-        let (node, port) = (socket.node, socket.local.port());
+        let node = socket.node;
+        let port = socket.local.port();
         match socket.kind {
             Kind::Listener if !ports(node).contains(&port) => {
                 Some(format!("{node} listens on TCP port {port}, which has no proxy"))

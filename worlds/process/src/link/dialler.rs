@@ -54,7 +54,8 @@ impl LookupHandle {
 
 /// Answers requests until all handles are dropped; one scan serves all that are pending.
 pub(super) async fn serve_lookups(state: Arc<ProxyState>, mut requests: mpsc::UnboundedReceiver<Lookup>) {
-    let (mut waiting, mut known) = (Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut known = Vec::new();
     while requests.recv_many(&mut waiting, usize::MAX).await > 0 {
         let ends: BTreeSet<AddressPair> = waiting.iter().map(|request| request.ends).collect();
         let for_scan = Arc::clone(&state);

@@ -51,7 +51,9 @@ impl BuiltInConnection {
             }
             State::Opening(opening) => opening,
             State::Open(_) | State::Closed => {
-                let (client, endpoint, number) = (Arc::clone(&self.client), self.endpoint, self.number);
+                let client = Arc::clone(&self.client);
+                let endpoint = self.endpoint;
+                let number = self.number;
                 Box::pin(async move { client.connect(endpoint, number).await })
             }
         };

@@ -214,7 +214,8 @@ impl CommandClient {
             self.running = None;
             return Err(self.record_error(error));
         }
-        (running.is_ready, self.has_started) = (true, true);
+        running.is_ready = true;
+        self.has_started = true;
         Ok(())
     }
 }

@@ -70,7 +70,8 @@ impl MessageClient {
             }
         };
         if let Some(node) = next.filter(|node| self.transports.contains_key(node)) {
-            (self.node, router.must_choose) = (node, false);
+            self.node = node;
+            router.must_choose = false;
         }
     }
 }

@@ -127,7 +127,8 @@ impl PrivateNetwork {
         names: &[(Ipv4Addr, String)],
         seed: u64,
     ) -> Result<Self, SetupError> {
-        let (clients, addresses) = (Site::Clients, &chosen.sites);
+        let clients = Site::Clients;
+        let addresses = &chosen.sites;
         let names = [names, &[(addresses[&clients], clients.name())]].concat();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
         let switch = start_switch(seed)?;
@@ -260,7 +261,8 @@ impl PrivateNetwork {
     /// Opens a connection from a host to the client port of a node.
     pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: NodeId) -> io::Result<TcpStream> {
         let network = network.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
-        let (to, harness) = (network.client_address(to), network.harness.clone());
+        let to = network.client_address(to);
+        let harness = network.harness.clone();
         let socket = harness.spawn_blocking("the private network", move || network.socket(from));
         let socket = socket.await?.map_err(|error| {
             // The caller would take this for a node that does not accept connections.
@@ -364,7 +366,8 @@ fn try_each_step(helper: &Path) -> Result<(), SetupError> {
         return Err(SetupError::new(Step::Names, cause));
     }
 
-    let (server, client) = (network.socket(Site::Node(node))?, network.socket(Site::Clients)?);
+    let server = network.socket(Site::Node(node))?;
+    let client = network.socket(Site::Clients)?;
     let address = SocketAddr::from((Site::Node(node).address(), 2379)).into();
     let connected = server.bind(&address).and_then(|()| server.listen(1));
     let connected = connected.and_then(|()| client.connect_timeout(&address, TRIAL_TIMEOUT));

@@ -56,7 +56,8 @@ pub(super) fn probe_capabilities(login: &Login, settings: &SshHosts) -> Result<H
     let scratch = tempfile::tempdir()?;
     let open = |network| {
         let mut setup = setup(settings, "trial");
-        (setup.network, setup.keeps_directory) = (network, false);
+        setup.network = network;
+        setup.keeps_directory = false;
         Session::open(login, setup, &scratch.path().join("ssh.log"))
     };
     let (session, network) = match open(Some(network_settings(NodeId(1), &[]))) {
@@ -205,10 +206,8 @@ impl Remote {
         if has_disk {
             connection.mirror(Mirror::new(directory.join(wire::DISK)));
         }
-        let (watched, interval) = (
-            connection.clone(),
-            if has_disk { MIRROR_INTERVAL } else { WATCH_INTERVAL },
-        );
+        let watched = connection.clone();
+        let interval = if has_disk { MIRROR_INTERVAL } else { WATCH_INTERVAL };
         let watch = move || {
             while watched.exchange(SILENCE_MAX) {
                 thread::sleep(interval);

@@ -46,7 +46,9 @@ fn interface_of(routes: &str, own: Ipv4Addr) -> Option<(&str, Ipv4Addr)> {
     routes.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let field = |index: usize| u32::from_str_radix(fields.get(index)?, 16).ok().map(u32::from_be);
-        let (network, gateway, mask) = (field(1)?, field(2)?, field(7)?);
+        let network = field(1)?;
+        let gateway = field(2)?;
+        let mask = field(7)?;
         let is_own = gateway == 0 && ![0, u32::MAX].contains(&mask) && own.to_bits() & mask == network;
         is_own.then(|| (fields[0], Ipv4Addr::from_bits(network | !mask)))
     })

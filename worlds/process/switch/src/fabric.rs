@@ -191,7 +191,10 @@ impl ImpairedLink {
         if self.matches(packet, loses) || self.busy_until > now + BACKLOG_MAX {
             return self.discard(packet);
         }
-        let (mut sending, mut delay, mut detour, mut copies) = (Duration::ZERO, Duration::ZERO, Duration::ZERO, 1);
+        let mut sending = Duration::ZERO;
+        let mut delay = Duration::ZERO;
+        let mut detour = Duration::ZERO;
+        let mut copies = 1;
         for rule in self.rules.values_mut() {
             let impairment = rule.impairment;
             match impairment {
@@ -232,14 +235,16 @@ impl ImpairedLink {
     /// Applies the remaining rules to the waiting packets, after the rule `ended` was removed.
     fn resume(&mut self, link: Link, ended: Impairment, now: Duration, deliver: Deliver<'_>) {
         let has = |wanted: &[Impairment]| self.rules.values().any(|rule| wanted.contains(&rule.impairment));
-        let (is_cut, is_held) = (has(&[Impairment::Cut]), has(&[Impairment::Cut, Impairment::Hold]));
+        let is_cut = has(&[Impairment::Cut]);
+        let is_held = has(&[Impairment::Cut, Impairment::Hold]);
         let mut waiting = Vec::new();
         if matches!(
             ended,
             Impairment::Delay(..) | Impairment::Reorder(..) | Impairment::Throttle(_)
         ) {
             waiting.extend(take(&mut self.delayed).into_values());
-            (self.busy_until, self.last_due) = (now, now);
+            self.busy_until = now;
+            self.last_due = now;
         }
         if !is_held {
             waiting.append(&mut self.held);

@@ -221,7 +221,8 @@ fn gain_privileges() -> Result<(), SetupError> {
     if unshare(CloneFlags::CLONE_NEWNET) != Err(Errno::EPERM) {
         return Ok(());
     }
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     unshare(CloneFlags::CLONE_NEWUSER).during(Step::UserNamespace)?;
     fs::write("/proc/self/setgroups", "deny").during(Step::IdMap)?;
     fs::write("/proc/self/uid_map", format!("{user} {user} 1")).during(Step::IdMap)?;
@@ -311,7 +312,8 @@ fn set_names(name: &str, resolver: &[(PathBuf, PathBuf)]) -> Result<(), SetupErr
 /// Makes `/sys/class/net` list the interfaces of this network namespace, instead of the machine's. The rest of `/sys`
 /// stays, because a new one would lack the cgroups.
 fn show_own_interfaces() -> nix::Result<()> {
-    let (interfaces, none) = (Path::new("/sys/class/net"), None::<&str>);
+    let interfaces = Path::new("/sys/class/net");
+    let none = None::<&str>;
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     // A container that hides parts of /sys does not allow another one. Few programs read these files.
     if mount(Some("sysfs"), interfaces, Some("sysfs"), flags, none).is_err() {

@@ -35,7 +35,8 @@ pub(super) fn enforce(simulator: &Simulator, in_force: &[ActiveFault], now: &mut
     for pair in known {
         let before = now.get(&pair).copied().unwrap_or_default();
         let after = wanted.get(&pair).copied().unwrap_or_default();
-        let (from, to) = (Host::Node(pair.0), Host::Node(pair.1));
+        let from = Host::Node(pair.0);
+        let to = Host::Node(pair.1);
         if before.settings != after.settings {
             simulator.set_link(from, to, after.settings);
         }

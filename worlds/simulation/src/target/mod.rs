@@ -417,7 +417,8 @@ impl Target for SimTarget {
 /// The kinds of faults that a simulated cluster supports: all but those about programs and their sockets.
 pub const ABILITIES: [FaultKind; FaultKind::ALL.len() - PROCESSES_ONLY] = {
     let mut kinds = [FaultKind::Kill; FaultKind::ALL.len() - PROCESSES_ONLY];
-    let (mut from, mut to) = (0, 0);
+    let mut from = 0;
+    let mut to = 0;
     while from < FaultKind::ALL.len() {
         let kind = FaultKind::ALL[from];
         if !matches!(

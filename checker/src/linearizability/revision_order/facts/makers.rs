@@ -166,7 +166,8 @@ impl<'a> Facts<'a> {
             return false;
         }
         self.pins[gap].iter().all(|(key, fact)| {
-            let (pinned, seen) = (self.keys[*key as usize], fact.value());
+            let pinned = self.keys[*key as usize];
+            let seen = fact.value();
             let fits = |value: Option<&Value>| value.zip(seen).is_none_or(|(value, seen)| value == seen);
             txn.has(|request| request.put().is_some_and(|(key, value)| key == pinned && fits(value)))
         })

@@ -130,7 +130,8 @@ impl<'a> Facts<'a> {
         gap: usize,
         used: &BTreeMap<u32, usize>,
     ) -> Option<&NextReadValue<'a>> {
-        let (revision, dues) = (self.gaps[gap], &self.dues[key as usize]);
+        let revision = self.gaps[gap];
+        let dues = &self.dues[key as usize];
         let due = dues.get(dues.partition_point(|due| due.until < revision))?;
         let is_left = |(writer, last): &(u32, usize)| *last > gap && !used.contains_key(writer);
         let has_value = now.is_some_and(|now| now.value.as_ref() == Some(due.value));
@@ -158,7 +159,8 @@ impl<'a> Facts<'a> {
                 && let Some(version) = now.as_ref().and_then(|now| now.version)
                 && count.possible.first() == Some(&gap)
             {
-                let (created, least) = (count.created, version + count.certain);
+                let created = count.created;
+                let least = version + count.certain;
                 if least + count.possible.len() as u64 == count.version {
                     needed.puts |= 1 << key;
                     needed.keys.push((key, KeyMismatch::Count { created, is_low: true }));

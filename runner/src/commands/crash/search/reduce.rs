@@ -302,7 +302,9 @@ impl SearchWorker<'_> {
         level: Level,
         deadline: Instant,
     ) -> anyhow::Result<FailedState> {
-        let (model, mut size, mut tried) = (failed.state.model(), failed.state.loss.len(), Vec::new());
+        let model = failed.state.model();
+        let mut size = failed.state.loss.len();
+        let mut tried = Vec::new();
         while size > 0 {
             let indexes = Vec::from_iter(failed.state.loss.keys().copied());
             for kept in indexes.chunks(size) {

@@ -90,7 +90,8 @@ impl Triggers for TriggerEngine {
         let mut state = self.lock();
         let event = step.and_then(|step| state.config.steps.iter().find(|(other, _)| other == step));
         state.awaited = event.and_then(|(step, event)| {
-            let (name, own) = (step_name(step, event), state.config.triggers.len());
+            let name = step_name(step, event);
+            let own = state.config.triggers.len();
             let index = state
                 .record
                 .triggers
@@ -201,7 +202,8 @@ impl Triggers for TriggerEngine {
                 episode.active += 1;
                 episode.focus = pending.victims.iter().copied().min_by_key(|node| *node != pending.node);
                 episode.recovering.retain(|node| !pending.victims.contains(node));
-                (state.phase, state.last) = (ClusterHealth::Disturbed(episode), Some(pending.index));
+                state.phase = ClusterHealth::Disturbed(episode);
+                state.last = Some(pending.index);
             }
             state.record.firings.push(FiringRecord {
                 time_ns: taken.as_nanos() as u64,
@@ -226,7 +228,8 @@ impl Triggers for TriggerEngine {
         if let (true, ClusterHealth::Disturbed(episode)) = (is_own, &mut state.phase) {
             episode.active = episode.active.saturating_sub(1);
             episode.recovering.extend(nodes);
-            (episode.since, episode.ok_before) = (since, state.recorder.counts().ok);
+            episode.since = since;
+            episode.ok_before = state.recorder.counts().ok;
         }
         // The traps must be in place before the nodes restart.
         state.poll();
@@ -234,7 +237,9 @@ impl Triggers for TriggerEngine {
 
     fn close(&self) {
         let mut state = self.lock();
-        (state.span, state.pending, state.awaited) = (None, None, None);
+        state.span = None;
+        state.pending = None;
+        state.awaited = None;
         state.poll();
     }
 

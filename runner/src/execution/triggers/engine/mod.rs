@@ -286,7 +286,8 @@ impl EngineState {
             if trigger.is_once && fired > 0 || is_spared && matches!(trigger.target, None | Some(Target::Node)) {
                 return None;
             }
-            let (is_search, was_last) = (trigger.is_search(), self.last == Some(index));
+            let is_search = trigger.is_search();
+            let was_last = self.last == Some(index);
             let moment = match self.phase {
                 ClusterHealth::Healthy(_) if trigger.is_in_recovery => return None,
                 ClusterHealth::Healthy(since) => {
@@ -351,7 +352,8 @@ impl EngineState {
     }
 
     fn poll(&mut self) {
-        let (now, counts) = (self.now(), self.recorder.counts());
+        let now = self.now();
+        let counts = self.recorder.counts();
         if now >= self.points_read + POINTS_INTERVAL {
             self.read_points();
         }

@@ -176,7 +176,8 @@ fn partial_fates(change: &Change) -> Vec<(Fate, String)> {
     else {
         return Vec::new();
     };
-    let (start, end) = (range.start / SECTOR * SECTOR, range.end.next_multiple_of(SECTOR));
+    let start = range.start / SECTOR * SECTOR;
+    let end = range.end.next_multiple_of(SECTOR);
     let hole = |bytes: Range<u64>| Fate::Holes(Vec::from([bytes]));
     let is_append = range.end > *old_length;
     let mut fates = Vec::new();

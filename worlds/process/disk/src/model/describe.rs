@@ -39,7 +39,8 @@ impl Change {
 
     /// Returns a noun phrase without its article.
     fn phrase(&self) -> String {
-        let (verb, path) = (self.verb(), self.label.path.display());
+        let verb = self.verb();
+        let path = self.label.path.display();
         match (&self.effect, &self.label.from) {
             (Effect::Write { range, .. }, _) => {
                 let range = self.dirty.as_ref().unwrap_or(range);
@@ -121,7 +122,8 @@ impl Unsynced {
         let Some((index, fate)) = loss.first_key_value() else {
             return String::new();
         };
-        let (lost, path) = (&self.changes[*index], &self.changes[*index].label.path);
+        let lost = &self.changes[*index];
+        let path = &self.changes[*index].label.path;
         if lost.is_dropped {
             return format!(
                 "A sync of {} failed, so Linux marked the page clean, and later syncs skip it.",

@@ -128,7 +128,8 @@ impl DiskModel {
                 }
             }
             Action::Resize(length) => {
-                let (file, length) = (self.find(path)?, *length);
+                let file = self.find(path)?;
+                let length = *length;
                 let old_length = self.cached.get(file).length;
                 if length != old_length {
                     let is_shrink = length < old_length;
@@ -197,7 +198,8 @@ impl DiskModel {
         if bytes.is_empty() {
             return;
         }
-        let (inode, range) = (self.cached.get(file), offset..offset + bytes.len() as u64);
+        let inode = self.cached.get(file);
+        let range = offset..offset + bytes.len() as u64;
         let start = offset / SECTOR * SECTOR;
         let mut sectors = inode.read(start..range.end.next_multiple_of(SECTOR).min(inode.length).max(range.end));
         let replaced = &mut sectors[(offset - start) as usize..][..bytes.len()];
@@ -276,7 +278,8 @@ fn persist(tree: &mut FileTree, change: &Change, fate: Option<&Fate>) {
             sectors,
             ..
         } => {
-            let (inode, start) = (tree.edit(change.file), range.start / SECTOR * SECTOR);
+            let inode = tree.edit(change.file);
+            let start = range.start / SECTOR * SECTOR;
             let (parts, length) = change.surviving(fate);
             for part in parts {
                 let rest = sectors.get((part.start - start) as usize..).unwrap_or_default();

@@ -24,13 +24,16 @@ fn operation(line: &str) -> FileOperation {
         user: 0,
         group: 0,
     };
-    let (mut path, mut data, mut delay) = (words[1].trim_matches('.'), Vec::new(), Duration::ZERO);
+    let mut path = words[1].trim_matches('.');
+    let mut data = Vec::new();
+    let mut delay = Duration::ZERO;
     let action = match words[0] {
         "create" => Action::Create(FileKind::File, attributes),
         "mkdir" => Action::Create(FileKind::Directory, attributes),
         "write" => {
             data = vec![number(4) as u8; number(3) as usize];
-            let (offset, is_mapped) = (number(2), false);
+            let offset = number(2);
+            let is_mapped = false;
             Action::Write { offset, is_mapped }
         }
         "resize" => Action::Resize(number(2)),
@@ -41,12 +44,14 @@ fn operation(line: &str) -> FileOperation {
         "dsync" => Action::Sync(SyncScope::Range(number(2)..number(2) + number(3))),
         "fail" => Action::FailedSync,
         _ => {
-            (path, delay) = ("", Duration::from_secs(number(1)));
+            path = "";
+            delay = Duration::from_secs(number(1));
             Action::SetAttributes(attributes)
         }
     };
     let mut operation = FileOperation::new(Path::new(path), action);
-    (operation.data, operation.delay) = (data, delay);
+    operation.data = data;
+    operation.delay = delay;
     operation
 }
 
@@ -215,11 +220,10 @@ fn sync_protects_the_modification_time() {
 
 #[test]
 fn a_loss_moves_back_to_positions_that_have_its_changes() {
-    let (start, middle) = ("create a; create b; write a 0 9 1", "write b 0 9 2");
-    let (last, loss) = (
-        after(&format!("{start}; {middle}; sync .; sync a")),
-        Loss::from([(0, Fate::Lost)]),
-    );
+    let start = "create a; create b; write a 0 9 1";
+    let middle = "write b 0 9 2";
+    let last = after(&format!("{start}; {middle}; sync .; sync a"));
+    let loss = Loss::from([(0, Fate::Lost)]);
     let at = |script: &str| last.unsynced().backdate(&loss, after(script).unsynced());
     assert_eq!(at(&format!("{start}; {middle}")), Some(Loss::from([(3, Fate::Lost)])));
     assert_eq!(at(start), None);
@@ -228,7 +232,8 @@ fn a_loss_moves_back_to_positions_that_have_its_changes() {
 #[test]
 fn a_sparse_tree_survives_the_real_disk() {
     let model = after("mkdir d; create d/a; write d/a 5000 9000 7; resize d/a 1099511627776; create b");
-    let (directory, tree) = (tempfile::tempdir().expect("a directory"), model.state(&Loss::new()));
+    let directory = tempfile::tempdir().expect("a directory");
+    let tree = model.state(&Loss::new());
     tree.save(directory.path()).expect("written");
     assert_eq!(FileTree::load(directory.path()).expect("read").digest(), tree.digest());
 }
@@ -271,8 +276,10 @@ proptest! {
         let mut plain = vec![PlainFile::default(), PlainFile::default()];
         let (mut names, mut safe_names) = (BTreeMap::<String, usize>::new(), BTreeMap::new());
         for line in &lines {
-            let (words, operation) = (Vec::from_iter(line.split(' ')), operation(line));
-            let (path, id) = (words[1], names.get(words[1]).copied());
+            let words = Vec::from_iter(line.split(' '));
+            let operation = operation(line);
+            let path = words[1];
+            let id = names.get(words[1]).copied();
             match (words[0], id, &operation.action) {
                 ("create", None, _) => {
                     names.insert(path.to_owned(), plain.len());

@@ -82,7 +82,8 @@ impl Inode {
     /// Replaces bytes, and leaves the length as it is.
     pub(super) fn write(&mut self, mut offset: u64, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let (number, start) = (offset / PAGE, (offset % PAGE) as usize);
+            let number = offset / PAGE;
+            let start = (offset % PAGE) as usize;
             let (part, rest) = bytes.split_at(bytes.len().min(ZEROS.len() - start));
             let mut page = self
                 .pages
@@ -90,10 +91,12 @@ impl Inode {
                 .map_or(ZEROS.to_vec(), |old| old.bytes.clone());
             page[start..][..part.len()].copy_from_slice(part);
             if page != ZEROS {
-                let (bytes, digest) = (page, OnceLock::new());
+                let bytes = page;
+                let digest = OnceLock::new();
                 self.pages.insert(number, Arc::new(Page { bytes, digest }));
             }
-            (offset, bytes) = (offset + part.len() as u64, rest);
+            offset += part.len() as u64;
+            bytes = rest;
         }
     }
 
@@ -108,14 +111,16 @@ impl Inode {
 
     fn load(&mut self, file: &File, budget: &mut u64) -> io::Result<()> {
         self.length = file.metadata()?.len();
-        let (mut offset, mut buffer) = (0, vec![0; 1 << 20]);
+        let mut offset = 0;
+        let mut buffer = vec![0; 1 << 20];
         while offset < self.length {
             offset = match lseek(file, offset.cast_signed(), Whence::SeekData) {
                 Ok(found) => found.cast_unsigned(),
                 Err(nix::Error::ENXIO) => break,
                 Err(error) => return Err(error.into()),
             };
-            let (before, size) = (self.pages.len(), (self.length - offset).min(buffer.len() as u64));
+            let before = self.pages.len();
+            let size = (self.length - offset).min(buffer.len() as u64);
             file.read_exact_at(&mut buffer[..size as usize], offset)?;
             self.write(offset, &buffer[..size as usize]);
             offset += size;
@@ -149,8 +154,10 @@ impl FileTree {
     /// # Errors
     /// Returns an error if it cannot be read, or holds more than 512 MiB.
     pub fn load(directory: &Path) -> io::Result<Self> {
-        let (mut tree, mut budget) = (Self(BTreeMap::new()), LOADED_BYTES_MAX);
-        let (mut known, mut left) = (BTreeMap::new(), vec![(directory.to_owned(), None)]);
+        let mut tree = Self(BTreeMap::new());
+        let mut budget = LOADED_BYTES_MAX;
+        let mut known = BTreeMap::new();
+        let mut left = vec![(directory.to_owned(), None)];
         while let Some((path, parent)) = left.pop() {
             let metadata = fs::symlink_metadata(&path)?;
             let id = match known.entry(metadata.ino()) {
@@ -191,10 +198,12 @@ impl FileTree {
             };
             remove(entry.path())?;
         }
-        let (files, may_chown) = (self.files(), geteuid().is_root());
+        let files = self.files();
+        let may_chown = geteuid().is_root();
         let mut first_paths: BTreeMap<FileId, PathBuf> = BTreeMap::new();
         for (path, id) in &files {
-            let (path, inode) = (directory.join(path), self.get(*id));
+            let path = directory.join(path);
+            let inode = self.get(*id);
             match (&inode.kind, first_paths.get(id)) {
                 (FileKind::Other, _) => continue,
                 (_, Some(first)) => fs::hard_link(first, &path)?,
@@ -246,7 +255,8 @@ impl FileTree {
 
     /// Returns every path, each directory before its entries.
     pub(super) fn files(&self) -> Vec<(PathBuf, FileId)> {
-        let (mut files, mut left) = (Vec::new(), vec![(PathBuf::new(), ROOT)]);
+        let mut files = Vec::new();
+        let mut left = vec![(PathBuf::new(), ROOT)];
         // Each directory is entered once, even if lost renames have left it with two names.
         let mut entered = std::collections::BTreeSet::from([ROOT]);
         while let Some((parent, directory)) = left.pop() {

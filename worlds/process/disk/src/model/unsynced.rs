@@ -123,7 +123,8 @@ impl Change {
             return (Vec::new(), 0);
         };
         let whole = range.start / SECTOR * SECTOR..range.end.next_multiple_of(SECTOR);
-        let (mut parts, mut start) = (Vec::new(), whole.start);
+        let mut parts = Vec::new();
+        let mut start = whole.start;
         let (end, length) = match fate {
             None => (whole.end, range.end),
             Some(Fate::Lost) => (whole.start, 0),
@@ -222,7 +223,8 @@ impl Unsynced {
     pub(crate) fn sync(&mut self, file: FileId) -> Vec<Arc<Change>> {
         // A durable name change takes the earlier changes of its names with it, even those in other directories.
         let mut needed: BTreeSet<Entry> = BTreeSet::new();
-        let (mut durable, mut rest) = (Vec::new(), Vec::new());
+        let mut durable = Vec::new();
+        let mut rest = Vec::new();
         for change in self.changes.drain(..).rev() {
             let is_durable = match change.is_name() {
                 true => change.entries().any(|entry| entry.0 == file || needed.contains(entry)),
@@ -244,7 +246,8 @@ impl Unsynced {
     /// `read` returns their contents.
     pub(crate) fn fail_sync(&mut self, file: FileId, length: u64, read: impl Fn(Range<u64>) -> Arc<[u8]>) {
         let is_dirty = |change: &mut Arc<Change>| change.file == file && change.is_write();
-        let (mut pages, mut grown) = (BTreeMap::new(), None);
+        let mut pages = BTreeMap::new();
+        let mut grown = None;
         for change in self.changes.extract_if(.., is_dirty) {
             if let Effect::Write { range, old_length, .. } = &change.effect {
                 for number in range.start / PAGE..range.end.min(length).div_ceil(PAGE) {
@@ -323,8 +326,10 @@ impl Unsynced {
     /// Returns the loss closest to `wanted` that this level allows: durable changes stay, and a change that depends on a
     /// lost one is lost too.
     pub fn restrict(&self, level: Level, wanted: &Loss) -> Loss {
-        let (is_ext4, mut loss) = (level == Level::Ext4, Loss::new());
-        let (mut lost_entries, mut lost_shrinks) = (BTreeSet::new(), BTreeSet::new());
+        let is_ext4 = level == Level::Ext4;
+        let mut loss = Loss::new();
+        let mut lost_entries = BTreeSet::new();
+        let mut lost_shrinks = BTreeSet::new();
         let mut is_journal_cut = false;
         let mut gaps: BTreeMap<FileId, Vec<Range<u64>>> = BTreeMap::new();
         for (index, change) in self.losable(level) {
@@ -382,7 +387,8 @@ fn restrict_append(
         fate => fate,
     };
     let (parts, length) = change.surviving(fate.as_ref());
-    let (mut after, mut start) = (gaps.clone(), appended.start);
+    let mut after = gaps.clone();
+    let mut start = appended.start;
     for part in parts {
         add(&mut after, start..part.start.min(appended.end));
         start = start.max(part.end);

@@ -172,7 +172,8 @@ pub(super) fn check(
             return Err((names.span(), message.to_owned()));
         }
     };
-    let (mut nodes, mut roles) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut roles = Vec::new();
     for (role, names) in groups {
         let count = add_nodes(&mut nodes, names, &all)?;
         roles.push(Role { count, ..role });
@@ -223,7 +224,8 @@ fn add_nodes<'a>(
     names: ServiceNames,
     all: &'a [DeclaredService],
 ) -> Result<u16, Mistake> {
-    let (span, first) = (names.span(), nodes.len());
+    let span = names.span();
+    let first = nodes.len();
     for name in names.into_inner() {
         let known = all.iter().map(|service| service.name.as_str());
         let named = nodes_named(name.get_ref(), all);

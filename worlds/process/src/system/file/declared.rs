@@ -70,7 +70,8 @@ pub(crate) fn project_files(path: &Path) -> Vec<PathBuf> {
 
 /// Returns the services of a project, with those of its override file and its includes, in the order of the files.
 pub(crate) fn project_services(path: &Path) -> Result<Vec<DeclaredService>, ComposeFileError> {
-    let (mut files, mut services) = (project_files(path), Vec::new());
+    let mut files = project_files(path);
+    let mut services = Vec::new();
     for index in 0..=FILES_MAX {
         let Some(file) = files.get(index).cloned() else {
             return Ok(services);

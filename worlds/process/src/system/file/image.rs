@@ -40,7 +40,9 @@ impl RoleImage {
 
     /// Finds and unpacks the image, which may take minutes. `directory` is that of the system file.
     pub(crate) async fn unpack(&self, directory: &Path, helper: &Path) -> Result<(), WorldError> {
-        let (this, directory, helper) = (self.clone(), directory.to_owned(), helper.to_owned());
+        let this = self.clone();
+        let directory = directory.to_owned();
+        let helper = helper.to_owned();
         // The runtime would wait for a blocking task at its shutdown, so that Ctrl-C could not end a download.
         let (sender, receiver) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || drop(sender.send(this.open(&directory, &helper))));
@@ -56,7 +58,8 @@ impl RoleImage {
     fn open(&self, directory: &Path, helper: &Path) -> std::io::Result<(Image, User)> {
         let versions = Versions::of_user();
         let cache = versions.folder().ok_or_else(|| std::io::Error::other(NO_HOME))?;
-        let (cache, path) = (cache.join("images"), directory.join(&self.name));
+        let cache = cache.join("images");
+        let path = directory.join(&self.name);
         let is_archive = [".tar", ".gz", ".tgz"].iter().any(|suffix| self.name.ends_with(suffix));
         // A program or a source directory may have the name of the image that is built from it.
         let image = if is_archive || self.name.starts_with(['.', '/']) || path.join("index.json").is_file() {

@@ -107,7 +107,8 @@ pub(super) fn has_volatile_disk<'a>(tables: impl IntoIterator<Item = &'a Spanned
 /// node's, and the client only connects to it.
 pub(super) fn embedded(client: &mut Spanned<ClientTable>) -> Option<Spanned<NodeTable>> {
     let command = client.get_mut().command.as_mut()?;
-    let (span, words) = (command.span(), command.get_ref().clone().split().ok()?);
+    let span = command.span();
+    let words = command.get_ref().clone().split().ok()?;
     if !words.iter().any(|word| word.contains("{data}")) {
         return None;
     }
@@ -150,7 +151,8 @@ pub(super) fn compose_roles(
 ) -> Result<Vec<(Role, ServiceNames)>, Mistake> {
     check_names(&tables)?;
     let roles = tables.into_iter().map(|table| {
-        let (span, table) = (table.span(), table.into_inner());
+        let span = table.span();
+        let table = table.into_inner();
         if table.describes_start() {
             let message =
                 "the Compose file starts these nodes; keep only `name`, `services`, `ready`, `faults` and `clients`";
@@ -191,7 +193,8 @@ fn check_names(tables: &[Spanned<NodeTable>]) -> Result<(), Mistake> {
 
 fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
     let first = tables.first().map_or(0..0, Spanned::span);
-    let (mut roles, mut total) = (Vec::new(), 0);
+    let mut roles = Vec::new();
+    let mut total = 0;
     for table in tables {
         let span = table.span();
         let role = table.into_inner().check(span.clone(), own_faults)?;

@@ -136,7 +136,8 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> 
         }
         values.insert(&**name, value);
     }
-    let (mut result, mut rest) = (String::new(), text);
+    let mut result = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(PREFIX) {
         let start = text.len() - after.len() - PREFIX.len();
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';

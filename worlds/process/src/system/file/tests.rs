@@ -246,7 +246,8 @@ fn any_edit_gives_a_system_or_an_error_within_the_file() {
         "99999", "=",
     ];
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for _ in 0..1_000 {
         let mut text: Vec<char> = FULL.chars().collect();
         for _ in 0..rng.random_range(1..=3) {

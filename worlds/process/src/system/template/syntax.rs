@@ -41,12 +41,14 @@ pub(crate) fn is_word(name: &str) -> bool {
 /// Splits a template into its parts. Braces around anything else are text, as in many configuration files.
 pub(crate) fn parts(text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
-    let (mut rest, mut from) = (text, 0);
+    let mut rest = text;
+    let mut from = 0;
     while let Some(begin) = rest[from..].find('{').map(|index| from + index) {
         match placeholder(&rest[begin..]) {
             Some((part, after)) => {
                 parts.extend([Part::Text(&rest[..begin]), part]);
-                (rest, from) = (after, 0);
+                rest = after;
+                from = 0;
             }
             None => from = begin + 1,
         }
@@ -73,7 +75,8 @@ fn placeholder(text: &str) -> Option<(Part<'_>, &str)> {
         return Some((list("{link}", ","), after));
     }
     let rest = rest.strip_prefix('|')?;
-    let (mut depth, mut bar) = (0_usize, None);
+    let mut depth = 0_usize;
+    let mut bar = None;
     for (index, c) in rest.char_indices() {
         match (c, depth) {
             // A separator has no placeholders, so a bar before one is part of the item.

@@ -131,12 +131,14 @@ impl Versions {
     }
 
     fn fetch(&self, source: &Source, version: &str, directory: &Path) -> Result<(), String> {
-        let (build, log) = (directory.join("build"), directory.join("log"));
+        let build = directory.join("build");
+        let log = directory.join("log");
         let run = || {
             // An interrupted attempt may have left half of the product.
             let _ = fs::remove_dir_all(&build);
             fs::create_dir_all(&build)?;
-            let (mut command, output) = ((source.fetch)(self, version, &build)?, File::create(&log)?);
+            let mut command = (source.fetch)(self, version, &build)?;
+            let output = File::create(&log)?;
             command.current_dir(&build).stdin(Stdio::null());
             if !command.stdout(output.try_clone()?).stderr(output).status()?.success() {
                 return Ok(false);

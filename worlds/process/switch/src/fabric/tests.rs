@@ -50,7 +50,8 @@ impl Bench {
             flags,
             payload_bytes: 960,
         };
-        let (framing, bytes) = (Framing::Ip, &segment.encode(Framing::Ip));
+        let framing = Framing::Ip;
+        let bytes = &segment.encode(Framing::Ip);
         self.with(|fabric, now, deliver| fabric.submit(link, Packet { framing, bytes }, now, deliver));
     }
 
@@ -83,7 +84,8 @@ fn rules_stack_count_and_end_independently() {
     let mut bench = Bench::new(1);
     let first = bench.add(Impairment::Cut);
     bench.send(2);
-    let (second, delay) = (bench.add(Impairment::Cut), bench.add(Impairment::Delay(ms(5), ms(5))));
+    let second = bench.add(Impairment::Cut);
+    let delay = bench.add(Impairment::Delay(ms(5), ms(5)));
     bench.send(1);
     let packets = [first, second].map(|id| bench.fabric.affected(id, (A, B)).packets);
     assert_eq!(packets, [3, 1]);
