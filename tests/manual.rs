@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The report that `.ci/steps/02-book` adds to the book. It is not in the repository.
+const SAMPLE_REPORT: &str = "docs/sample-report.html";
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
@@ -47,6 +50,10 @@ fn check_link(pages: &BTreeMap<PathBuf, String>, page: &Path, link: &str) -> Opt
         "" => root().join(page),
         _ => root().join(page).with_file_name(path),
     };
+    if target == root().join(SAMPLE_REPORT) {
+        return None;
+    }
+
     let Ok(target) = target.canonicalize() else {
         return Some("no such file");
     };
@@ -97,20 +104,12 @@ fn the_readme_begins_with_a_run() {
     assert_eq!(command, Some("cargo run -- run"));
 }
 
-/// CI runs the tutorial, so the readme must show the tutorial's system file and command.
+/// `.ci/steps/02-book` runs the readme's command on this file, so the readme must show exactly that file.
 #[test]
-fn the_readme_shows_the_test_of_the_tutorial() {
-    let pages = pages();
-    let readme = &pages[Path::new("README.md")];
-    let tutorial = &pages[Path::new("docs/start/write-a-client.md")];
-    let file = readme
-        .split("```toml\n")
-        .nth(1)
-        .and_then(|rest| rest.split("```").next());
-    let command = readme.lines().find_map(|line| line.strip_prefix("$ "));
-    for shown in [file.expect("a system file"), command.expect("a command")] {
-        assert!(tutorial.contains(shown), "the tutorial lacks {shown}");
-    }
+fn the_readme_shows_the_tested_system_file() {
+    let file = fs::read_to_string(root().join("docs/guide/redis.toml")).expect("the system file");
+    let block = format!("```toml\n{file}```");
+    assert!(pages()[Path::new("README.md")].contains(&block), "missing: {block}");
 }
 
 /// CI runs the example crate, so the manual must show exactly that code.

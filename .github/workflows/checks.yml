@@ -62,3 +62,8 @@ jobs:
         with:
           name: logs-${{ inputs.part }}
           path: target/ci/*.log
+      - uses: actions/upload-artifact@v4
+        if: inputs.part == 'e2e'
+        with:
+          name: book
+          path: target/book
