@@ -304,7 +304,7 @@ pub enum Phase {
 }
 
 /// Returns the event for a completion.
-pub(crate) fn ended(ending: Ending, completion: Completion) -> Event {
+pub(crate) fn completion_event(ending: Ending, completion: Completion) -> Event {
     match ending {
         Ending::Ok => Event::Ok(completion),
         Ending::Fail => Event::Fail(completion),

@@ -356,7 +356,7 @@ pub fn decode_to_end(mut from: impl Read) -> Result<Decoded, DecodeError> {
 mod tests {
     use super::*;
 
-    fn file() -> Vec<u8> {
+    fn sample_file() -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         for index in 0..3 {
             let evidence = Evidence::Commit {
@@ -376,13 +376,13 @@ mod tests {
     }
 
     #[test]
-    fn frames_read_back() {
-        assert_eq!(decode(&file()[..]).expect("reads").len(), 3);
+    fn frames_round_trip() {
+        assert_eq!(decode(&sample_file()[..]).expect("reads").len(), 3);
     }
 
     #[test]
-    fn version_3_is_read_and_no_other_one() {
-        let mut bytes = file();
+    fn reads_version_3_and_rejects_unsupported_versions() {
+        let mut bytes = sample_file();
         let expected = decode(&bytes[..]).expect("reads");
         bytes[7] = 3;
         assert_eq!(decode(&bytes[..]).expect("reads"), expected);
@@ -393,8 +393,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_frame_is_dropped_at_any_place() {
-        let bytes = file();
+    fn drops_frame_truncated_at_any_offset() {
+        let bytes = sample_file();
         let mut ends = vec![8];
         while let Some(length) = bytes.get(ends[ends.len() - 1]) {
             ends.push(ends[ends.len() - 1] + FRAME_HEAD_BYTES + usize::from(*length));
@@ -409,7 +409,7 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_is_an_error() {
-        let mut bytes = file();
+        let mut bytes = sample_file();
         bytes[17] ^= 1;
         assert!(matches!(decode(&bytes[..]), Err(DecodeError::Damaged { frame: 0, .. })));
     }

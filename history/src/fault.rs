@@ -3,7 +3,7 @@
 //! A schedule is drawn from the seed before the run, so it can be read in advance, repeated and shrunk. A target that
 //! depends on the moment, such as the leader, is a [`Select`] and is resolved when the fault starts.
 
-mod folder;
+mod data_directory;
 mod kind;
 
 use std::fmt;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
 use crate::record::Record;
-pub use folder::{FolderEffect, FolderPart};
+pub use data_directory::{FolderEffect, FolderPart};
 pub use kind::{Declaration, FaultKind, Needs, ParseFaultKind};
 
 /// A fault that can be applied to a cluster. Most are undone when their time is over; those that cannot be undone (a
@@ -652,7 +652,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_isolation_is_told_by_its_direction() {
+    fn isolation_description_shows_direction() {
         let select = Select::Leader { otherwise: NodeId(1) };
         let kinds = [Direction::Both, Direction::Inbound, Direction::Outbound].map(|direction| {
             Fault::Isolate {

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_sorted_and_each_name_stands_once() {
+    fn fields_are_sorted_and_unique() {
         let made: Fields = [("b", 1), ("a", 2), ("b", 3), ("c", 4), ("a", 5)]
             .map(|(name, number)| (name, Value::Int(number)))
             .into_iter()
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_does_not_change_with_the_original() {
+    fn clone_is_independent_of_original() {
         let mut first = Fields::new();
         assert_eq!(first.insert("key", Value::Int(1)), None);
         let copy = first.clone();

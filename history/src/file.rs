@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const CI: [&str; 2] = ["CI", "GITHUB_ACTIONS"];
 
 /// Returns true if others may read results, as far as the umask permits.
-fn is_shared() -> bool {
+fn are_results_shared() -> bool {
     CI.iter()
         .filter_map(std::env::var_os)
         .any(|value| !value.is_empty() && value != "false")
@@ -32,7 +32,7 @@ pub fn create(path: &Path) -> io::Result<File> {
 }
 
 fn create_new(path: &Path) -> io::Result<File> {
-    let mode = if is_shared() { 0o666 } else { 0o600 };
+    let mode = if are_results_shared() { 0o666 } else { 0o600 };
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
@@ -54,7 +54,7 @@ pub fn append(dir: &Path, name: &str) -> io::Result<File> {
 /// # Errors
 /// If the file system reports an error, or something exists at `path`.
 pub fn create_dir(path: &Path) -> io::Result<()> {
-    let mode = if is_shared() { 0o777 } else { 0o700 };
+    let mode = if are_results_shared() { 0o777 } else { 0o700 };
     DirBuilder::new().mode(mode).create(path)
 }
 
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_written_through_a_link() {
+    fn writes_do_not_follow_symlinks() {
         let folder = tempfile::tempdir().expect("a folder");
         let [outside, inside] = ["outside", "inside"].map(|name| folder.path().join(name));
         fs::write(&outside, "mine").expect("writes");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_keeps_its_readers() {
+    fn replaced_file_keeps_permissions() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("repro.sh");
         for (mode, executable) in [(0o640, 0o750), (0o600, 0o700), (0o604, 0o705)] {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regular_files_inside_are_found() {
+    fn finds_only_regular_files_within_directory() {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path().join("run");
         fs::create_dir_all(dir.join("findings")).expect("makes folders");

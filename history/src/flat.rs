@@ -55,7 +55,7 @@ impl Span {
     }
 
     #[inline]
-    pub fn of(self, texts: &str) -> &str {
+    pub fn as_str(self, texts: &str) -> &str {
         &texts[self.begin as usize..self.end as usize]
     }
 }
@@ -68,15 +68,15 @@ impl Store {
             Node::Null => ValueView::Null,
             Node::Bool(truth) => ValueView::Bool(truth),
             Node::Int(number) => ValueView::Int(number),
-            Node::Text(text) => ValueView::Text(text.of(&self.texts)),
-            Node::Literal(text) => ValueView::Literal(text.of(&self.texts)),
+            Node::Text(text) => ValueView::Text(text.as_str(&self.texts)),
+            Node::Literal(text) => ValueView::Literal(text.as_str(&self.texts)),
             Node::List { .. } | Node::Set { .. } | Node::Map { .. } => ValueView::Flat(Flat { store: self, index }),
         }
     }
 
     /// Returns the index after the value that begins at `index`.
     #[inline]
-    fn end(&self, index: u32) -> u32 {
+    fn end_of_value(&self, index: u32) -> u32 {
         match self.nodes[index as usize] {
             Node::List { nodes, .. } | Node::Set { nodes, .. } | Node::Map { nodes, .. } => index + 1 + nodes,
             _ => index + 1,
@@ -106,7 +106,7 @@ impl<'a> Iterator for FlatList<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
         let index = self.next;
-        self.next = self.store.end(index);
+        self.next = self.store.end_of_value(index);
         Some(self.store.view(index))
     }
 }
@@ -127,7 +127,7 @@ impl<'a> Flat<'a> {
             {
                 return Some(store.view(index + 1));
             }
-            index = store.end(index + 1);
+            index = store.end_of_value(index + 1);
         }
         None
     }
@@ -152,7 +152,7 @@ impl<'a> Flat<'a> {
         let mut next = index + 1;
         let mut value = || {
             let index = next;
-            next = store.end(index);
+            next = store.end_of_value(index);
             store.view(index).to_value()
         };
         match store.nodes[index as usize] {

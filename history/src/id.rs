@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_names_are_read_back_and_others_refused() {
+    fn parses_valid_node_names_and_rejects_others() {
         assert_eq!("n12".parse(), Ok(NodeId(12)));
         assert_eq!(NodeId(3).to_string(), "n3");
         assert_eq!([NodeId(3).on(), NodeId::UNKNOWN.on()], [" on n3", ""]);

@@ -190,17 +190,17 @@ impl Reader {
                     self.truncated = true;
                     Ok(None)
                 }
-                Err(error) => Err(self.not_an_event(&error)),
+                Err(error) => Err(self.invalid_event_error(&error)),
             };
         }
     }
 
     /// Returns the error for the line in `text`. The parser gives no column for a member that it interprets late; the
     /// error then concerns the whole line.
-    fn not_an_event(&self, error: &serde_json::Error) -> ReadError {
+    fn invalid_event_error(&self, error: &serde_json::Error) -> ReadError {
         let what = match std::str::from_utf8(&self.text) {
             Ok(_) => error.to_string(),
-            Err(_) => not_utf8(&self.text),
+            Err(_) => invalid_utf8_message(&self.text),
         };
         let place = format!(" at line {} column {}", error.line(), error.column());
         ReadError::Event {
@@ -280,7 +280,7 @@ pub fn compress(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the message for the first byte that is not UTF-8.
-pub(crate) fn not_utf8(bytes: &[u8]) -> String {
+pub(crate) fn invalid_utf8_message(bytes: &[u8]) -> String {
     let byte = match std::str::from_utf8(bytes) {
         Err(error) => format!(" ({:#04x})", bytes[error.valid_up_to()]),
         Ok(_) => String::new(),
@@ -305,7 +305,7 @@ mod tests {
         })
     }
 
-    fn written(events: &[Event]) -> Vec<u8> {
+    fn encode(events: &[Event]) -> Vec<u8> {
         let mut writer = Writer::new(Vec::new()).expect("a vector takes everything");
         for event in events {
             writer.write(event).expect("a vector takes everything");
@@ -320,14 +320,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn events_round_trip() {
         let events = [event(0), event(1)];
-        assert_eq!(read_bytes(&written(&events)).expect("reads"), (events.to_vec(), false));
+        assert_eq!(read_bytes(&encode(&events)).expect("reads"), (events.to_vec(), false));
     }
 
     #[test]
-    fn a_line_cut_by_a_crash_is_dropped_and_said() {
-        let bytes = written(&[event(0), event(1)]);
+    fn truncated_last_line_is_dropped_and_reported() {
+        let bytes = encode(&[event(0), event(1)]);
         let (events, truncated) = read_bytes(&bytes[..bytes.len() - 3]).expect("reads");
         assert_eq!((events, truncated), (vec![event(0)], true));
         let (events, truncated) = read_bytes(&bytes[..bytes.len() - 1]).expect("reads");
@@ -339,12 +339,12 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_line_is_named() {
-        let mut bytes = written(&[event(0)]);
+    fn malformed_line_error_has_line_number() {
+        let mut bytes = encode(&[event(0)]);
         bytes.extend_from_slice(b"{broken\n");
         let error = read_bytes(&bytes).expect_err("a broken line").to_string();
         assert_eq!(error, "x.jsonl:3:2: not an event: key must be a string");
-        let mut bytes = written(&[event(0)]);
+        let mut bytes = encode(&[event(0)]);
         bytes.extend_from_slice(b"{\"type\":\"phase\",\"seq\":-1,\"time_ns\":1,\"phase\":\"heal\"}\n");
         let error = read_bytes(&bytes).expect_err("a negative number").to_string();
         assert!(
@@ -354,22 +354,22 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_passed_over() {
-        let bytes = [b"\xef\xbb\xbf".to_vec(), written(&[event(0)])].concat();
+    fn skips_byte_order_mark() {
+        let bytes = [b"\xef\xbb\xbf".to_vec(), encode(&[event(0)])].concat();
         assert_eq!(read_bytes(&bytes).expect("reads").0, [event(0)]);
     }
 
     #[test]
-    fn a_foreign_file_is_refused() {
+    fn rejects_foreign_file() {
         let error = read_bytes(b"hello\n").expect_err("no header").to_string();
         assert!(error.starts_with("x.jsonl:1: "), "{error}");
     }
 
     #[test]
-    fn a_closed_history_is_compressed_and_read_the_same() {
+    fn compressed_history_round_trips() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("history.jsonl");
-        std::fs::write(&path, written(&[event(5)])).expect("writes");
+        std::fs::write(&path, encode(&[event(5)])).expect("writes");
         let packed = compress(&path).expect("compresses");
         assert!(packed.ends_with("history.jsonl.gz"));
         assert_eq!(read(&packed).expect("reads"), read(&path).expect("reads"));

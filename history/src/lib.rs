@@ -34,7 +34,7 @@ pub mod jsonl;
 #[doc(hidden)]
 pub mod log;
 pub mod manifest;
-mod named;
+mod named_enum;
 #[doc(hidden)]
 pub mod names;
 pub mod operation;

@@ -94,7 +94,7 @@ pub fn kind(line: &str) -> String {
         let word = rest.find(|c: char| !c.is_alphanumeric()).unwrap_or(rest.len());
         let (token, after) = rest.split_at(word.max(first.len_utf8()));
         rest = after;
-        if word > 0 && is_variable(token) {
+        if word > 0 && is_variable_token(token) {
             // A timestamp, an address or a list of numbers is one value.
             match number_end {
                 Some(end) => kind.truncate(end),
@@ -111,7 +111,7 @@ pub fn kind(line: &str) -> String {
     kind.chars().take(KIND_CHARS_MAX).collect()
 }
 
-fn is_variable(word: &str) -> bool {
+fn is_variable_token(word: &str) -> bool {
     let is_hexadecimal = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hexadecimal || word.bytes().any(|byte| byte.is_ascii_digit()) || CALENDAR.contains(&word)
 }

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_suggests_a_name_or_says_where_to_find_one() {
+    fn unknown_name_error_has_suggestion_or_hint() {
         let message = |name, known: &[&str]| UnknownName::new("fault", name, known).listed_as("faults").to_string();
         assert_eq!(message("kil", &FAULTS), "unknown fault \"kil\"; did you mean \"kill\"?");
         assert_eq!(
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_serde_get_a_suggestion() {
+    fn serde_errors_get_name_suggestion() {
         assert_eq!(
             with_suggestion("unknown field `nodes`, expected one of `name`, `node`, `client`"),
             "unknown key \"nodes\"; did you mean \"node\"?"

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn without_values_everything_else_is_the_same() {
+    fn pairing_without_values_keeps_other_fields() {
         let events = [invoke(0, 1), invoke(1, 2), ok(2, 1)];
         let mut whole = pair(&events).expect("a good history");
         assert_eq!(whole[0].output, Value::Int(1));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_named() {
+    fn pairing_reports_inconsistent_events() {
         let error = |events: &[Event]| pair(events).expect_err("a contradiction");
         assert_eq!(
             error(&[invoke(0, 1), invoke(1, 1)]),

@@ -32,7 +32,7 @@ impl OutputFile {
             found => Some(found?),
         };
         if let Some(existing) = existing.as_ref().filter(|existing| existing.is_file()) {
-            reject_input(path, existing, inputs)?;
+            reject_overwriting_input(path, existing, inputs)?;
         }
         let is_replaceable = existing.as_ref().is_none_or(Metadata::is_file);
         let Some(target) = follow_links(path)?.filter(|_| is_replaceable) else {
@@ -101,7 +101,7 @@ pub fn write(path: &Path, inputs: &[&Path], bytes: &[u8]) -> io::Result<()> {
     output.commit()
 }
 
-fn reject_input(path: &Path, existing: &Metadata, inputs: &[&Path]) -> io::Result<()> {
+fn reject_overwriting_input(path: &Path, existing: &Metadata, inputs: &[&Path]) -> io::Result<()> {
     let is_overwritten = |input: &Path| match fs::metadata(input) {
         Ok(found) if found.is_dir() => {
             matches!((path.canonicalize(), input.canonicalize()), (Ok(path), Ok(input)) if path.starts_with(&input))

@@ -188,7 +188,7 @@ mod tests {
     use crate::fault::Schedule;
 
     #[test]
-    fn a_record_reads_back() {
+    fn record_round_trips() {
         let schedule = Schedule {
             seed: 7,
             ..Schedule::default()
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused_by_name() {
+    fn rejects_unsupported_version() {
         let of_version = |version: &str| {
             let text = Schedule::default().to_json();
             Schedule::from_json(&text.replace("\"version\": 4", &format!("\"version\": {version}")))
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_version_that_means_the_same_is_read() {
+    fn reads_compatible_older_version() {
         use crate::jsonl::Header;
         for version in 1..=Header::VERSION {
             let text = format!("{{\"format\":\"tribunal-history\",\"version\":{version}}}");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_is_refused_by_name() {
+    fn rejects_wrong_format() {
         let error = Schedule::from_json("{\"format\":\"x\",\"version\":1}")
             .expect_err("other format")
             .to_string();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_as_a_whole() {
+    fn save_replaces_whole_file() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("schedule.json");
         let schedule = Schedule {

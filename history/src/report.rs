@@ -56,7 +56,7 @@ pub struct RunSummary {
     /// The system under test, for display.
     pub system: String,
     /// Number of nodes.
-    #[serde(deserialize_with = "node_count")]
+    #[serde(deserialize_with = "deserialize_node_count")]
     pub nodes: usize,
     /// Number of concurrent clients.
     pub clients: usize,
@@ -72,7 +72,7 @@ pub struct RunSummary {
 
 /// Rejects impossible counts: nodes are numbered in 16 bits, and counting up to a much larger number would take for
 /// ever.
-fn node_count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
+fn deserialize_node_count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
     let nodes = usize::deserialize(deserializer)?;
     if nodes > 1 << 16 {
         return Err(D::Error::custom(format!("{nodes} is not a valid number of nodes")));

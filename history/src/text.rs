@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_grouped_and_agree_with_their_noun() {
+    fn counts_have_digit_groups_and_plural_nouns() {
         assert_eq!(
             [-123, 0, 999, 1_234_567].map(grouped),
             ["-123", "0", "999", "1,234,567"]

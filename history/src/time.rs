@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_time_is_reported_as_an_event() {
+    fn time_label_is_displayed_as_event_number() {
         assert_eq!(moment(36_481_499_999), "36.481 s");
         assert_eq!(moment(untimed(Seq(12))), "event 12");
         assert_eq!(events_between(untimed(Seq(12)), untimed(Seq(15))), Some(3));

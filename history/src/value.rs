@@ -150,11 +150,11 @@ pub fn reads_as_another(text: &str) -> bool {
 /// Returns true if a text that begins like a number is one.
 fn is_number(text: &str) -> bool {
     let digits = text.strip_suffix(['N', 'M']).unwrap_or(text);
-    let is_ratio = |(one, other): (&str, &str)| is_whole(one.trim_start_matches(['-', '+'])) && is_whole(other);
+    let is_ratio = |(one, other): (&str, &str)| is_integer(one.trim_start_matches(['-', '+'])) && is_integer(other);
     digits.parse::<f64>().is_ok() || digits.split_once('/').is_some_and(is_ratio)
 }
 
-fn is_whole(digits: &str) -> bool {
+fn is_integer(digits: &str) -> bool {
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
@@ -167,8 +167,8 @@ impl fmt::Display for Value {
             Self::Int(number) => number.fmt(f),
             Self::Text(text) if reads_as_another(text) => write!(f, "{text:?}"),
             Self::Text(text) | Self::Literal(text) => text.fmt(f),
-            Self::List(list) => put_all(f, ["[", "]"], list),
-            Self::Set(set) => put_all(f, ["#{", "}"], set),
+            Self::List(list) => write_collection(f, ["[", "]"], list),
+            Self::Set(set) => write_collection(f, ["#{", "}"], set),
             Self::Map(map) => {
                 f.write_str("{")?;
                 for (place, (name, value)) in map.iter().enumerate() {
@@ -187,7 +187,7 @@ impl fmt::Display for Value {
     }
 }
 
-fn put_all(f: &mut fmt::Formatter<'_>, [open, close]: [&str; 2], values: &[Value]) -> fmt::Result {
+fn write_collection(f: &mut fmt::Formatter<'_>, [open, close]: [&str; 2], values: &[Value]) -> fmt::Result {
     f.write_str(open)?;
     for (index, value) in values.iter().enumerate() {
         if index > 0 {
@@ -202,14 +202,14 @@ fn put_all(f: &mut fmt::Formatter<'_>, [open, close]: [&str; 2], values: &[Value
 const LITERAL: &str = "#edn";
 const SET: &str = "#set";
 
-fn as_member<S: Serializer>(serializer: S, name: &str, value: &impl Serialize) -> Result<S::Ok, S::Error> {
+fn serialize_tagged<S: Serializer>(serializer: S, name: &str, value: &impl Serialize) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(Some(1))?;
     map.serialize_entry(name, value)?;
     map.end()
 }
 
 /// Returns the value that an object with this one member stands for. Forms that this program does not write are maps.
-fn of_member(name: &str, value: &Value) -> Option<Value> {
+fn parse_tagged(name: &str, value: &Value) -> Option<Value> {
     match (name, value) {
         (LITERAL, Value::Text(text)) => Some(Value::Literal(text.clone())),
         (SET, Value::List(list)) if list.is_sorted_by(|one, other| one < other) => Some(Value::Set(list.clone())),
@@ -224,9 +224,9 @@ impl Serialize for Value {
             Self::Bool(truth) => serializer.serialize_bool(*truth),
             Self::Int(number) => serializer.serialize_i64(*number),
             Self::Text(text) => serializer.serialize_str(text),
-            Self::Literal(text) => as_member(serializer, LITERAL, text),
+            Self::Literal(text) => serialize_tagged(serializer, LITERAL, text),
             Self::List(list) => list.serialize(serializer),
-            Self::Set(set) => as_member(serializer, SET, set),
+            Self::Set(set) => serialize_tagged(serializer, SET, set),
             Self::Map(map) => map.serialize(serializer),
         }
     }
@@ -287,7 +287,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
             pairs.push(pair);
         }
         if let [(name, value)] = pairs.as_slice()
-            && let Some(value) = of_member(name, value)
+            && let Some(value) = parse_tagged(name, value)
         {
             return Ok(value);
         }
@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_is_read_back_as_it_was() {
+    fn json_values_round_trip() {
         let text = r#"{"expect":null,"key":"k1","list":[1,true,"x"],"value":-7}"#;
         let value: Value = serde_json::from_str(text).expect("plain JSON");
         assert_eq!(value.get("value").and_then(Value::as_int), Some(-7));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_json_has_no_word_for_is_read_back_as_it_was() {
+    fn non_json_values_round_trip() {
         let literal = |text: &str| Value::Literal(text.to_owned());
         let values = Value::List(vec![
             literal(":a"),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_has_quotes_where_it_would_be_taken_for_something_else() {
+    fn ambiguous_strings_are_quoted() {
         for text in ["1", "-1.5", "1/2", "3N", "nil", ":a", "", "\"", "[1]", "+7"] {
             assert_eq!(Value::from(text).to_string(), format!("{text:?}"));
         }
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_fit_are_refused() {
+    fn rejects_out_of_range_numbers() {
         for wrong in ["1.5", "18446744073709551615", "1e3"] {
             assert!(serde_json::from_str::<Value>(wrong).is_err(), "{wrong}");
         }

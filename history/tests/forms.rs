@@ -17,11 +17,11 @@ fn read(text: &str) -> Vec<Event> {
 }
 
 /// Returns function, input, ending and output of each operation.
-fn described(text: &str) -> Vec<String> {
-    described_events(&read(text))
+fn describe_operations(text: &str) -> Vec<String> {
+    describe_events(&read(text))
 }
 
-fn described_events(events: &[Event]) -> Vec<String> {
+fn describe_events(events: &[Event]) -> Vec<String> {
     let operations = pair(events).expect("importers pair");
     let described = operations.iter().map(|one| match one.ending {
         Ending::Ok => format!("{} {} → {}", one.function, one.input, one.output),
@@ -31,7 +31,7 @@ fn described_events(events: &[Event]) -> Vec<String> {
 }
 
 #[test]
-fn what_is_left_out_is_said() {
+fn notes_report_skipped_input() {
     let text = r#"{"event":"phase","name":"warm-up"}
 2024-05-01 10:00:00 INFO clients start
 2024-05-01 10:00:01 INFO {"client":1,"op":"write","value":1,"start":1,"end":2,"status":"HTTP 503","region":"eu"} done
@@ -53,18 +53,18 @@ fn what_is_left_out_is_said() {
             "outcomes: \"HTTP 503\" = info (1)",
         ]
     );
-    assert_eq!(described(text), ["write {value 1} Info", "read nil → 1"]);
+    assert_eq!(describe_operations(text), ["write {value 1} Info", "read nil → 1"]);
 }
 
 #[test]
-fn whole_numbers_beside_decimals_count_seconds_too() {
+fn integer_times_among_decimals_are_seconds() {
     let text = "client,op,value,start,end\n1,write,1,0.5,1\n2,read,1,1.5,2\n";
     let times: Vec<u64> = read(text).iter().map(Event::time_ns).collect();
     assert_eq!(times, [500_000_000, 1_000_000_000, 1_500_000_000, 2_000_000_000]);
 }
 
 #[test]
-fn a_cell_is_what_it_shows() {
+fn parses_table_cell_values() {
     let text =
         "client;op;key;value;start;end\n1;write;x;007;1;2\n1;write;x;7;3;4\n1;write;x;;5;6\n1;cas;x;\"[7, 8]\";7;8\n";
     let expected = [
@@ -73,11 +73,11 @@ fn a_cell_is_what_it_shows() {
         "write {key x, value nil} → nil",
         "cas {expect 7, key x, value 8} → {swapped true}",
     ];
-    assert_eq!(described(text), expected);
+    assert_eq!(describe_operations(text), expected);
 }
 
 #[test]
-fn a_fault_in_one_row_lasts_from_its_beginning_to_its_end() {
+fn single_row_fault_spans_start_to_end() {
     let text = r#"{"client":"nemesis","op":"kill","value":["n1"],"start":2,"end":5}
 {"client":1,"op":"write","value":1,"start":1,"end":9,"status":"ok"}"#;
     let events = read(text);
@@ -94,7 +94,7 @@ fn a_fault_in_one_row_lasts_from_its_beginning_to_its_end() {
 }
 
 #[test]
-fn what_the_nemesis_says_in_a_log_is_no_error() {
+fn accepts_nemesis_text_in_log() {
     let text = "0\t:invoke\t:read\tnil\n:nemesis\t:info\t:kill\t:one\n:nemesis\t:info\t:kill\t{\"n1\" \"\"}
 :nemesis\t:info\t:start-partition\t:half\n:nemesis\t:info\t:start-partition\tCut off n1\n0\t:ok\t:read\tnil
 :nemesis\t:info\t:pause\t:one\n:nemesis\t:info\t:pause\tnil\tjava.net.ConnectException";
@@ -112,19 +112,19 @@ fn what_the_nemesis_says_in_a_log_is_no_error() {
 }
 
 #[test]
-fn a_history_of_ours_may_be_pasted() {
+fn reads_pasted_native_history() {
     let text = "```json\n{\"format\":\"tribunal-history\",\"version\":3}\n// the write\n{\"type\":\"invoke\",\"seq\":0,\"time_ns\":1,\
                 \"process\":0,\"node\":\"n1\",\"function\":\"write\",\"input\":{\"key\":\"k\",\"value\":1}}\n```";
-    assert_eq!(described(text), ["write {key k, value 1} Info"]);
+    assert_eq!(describe_operations(text), ["write {key k, value 1} Info"]);
 }
 
 /// No operation in the excerpt wrote a value that was there before it, and the time of its write is unknown.
 #[test]
-fn what_was_there_before_an_excerpt_is_written_first() {
+fn excerpt_starts_with_writes_of_prior_state() {
     let ok = |client: u8, f: &str, value: &str| format!("{{:process {client}, :type :ok, :f :{f}, :value {value}}}\n");
     let begin =
         |client: u8, f: &str, value: &str| format!("{{:process {client}, :type :invoke, :f :{f}, :value {value}}}\n");
-    let cut = |rest: &[String]| described(&(ok(0, "read", "nil") + &rest.concat()));
+    let cut = |rest: &[String]| describe_operations(&(ok(0, "read", "nil") + &rest.concat()));
     for (rows, expected) in [
         // 3 was there, and 4 was written later.
         (
@@ -180,7 +180,7 @@ fn what_was_there_before_an_excerpt_is_written_first() {
 }
 
 #[test]
-fn what_cannot_be_understood_is_refused_with_the_way_out() {
+fn invalid_input_error_suggests_fix() {
     let whole = |rest: &str| format!("{{\"client\":1,\"op\":\"write\",\"value\":1{rest}}}");
     for (text, expected) in [
         (whole(r#","start":2,"end":1"#), "x:1:1: the operation ends before it starts"),
@@ -224,12 +224,12 @@ fn what_cannot_be_understood_is_refused_with_the_way_out() {
 }
 
 #[test]
-fn a_model_gets_operations_as_they_were_recorded() {
+fn custom_model_gets_operations_as_recorded() {
     let for_model = |text: &str| {
         let mut options = ReadOptions::default();
         options.is_for_model = true;
         let stream = Stream::with_options(Path::new("x"), Cursor::new(text.as_bytes().to_vec()), &options);
-        described_events(&stream.and_then(|mut stream| stream.read_all()).expect(text))
+        describe_events(&stream.and_then(|mut stream| stream.read_all()).expect(text))
     };
     let stack = ["push {value 5} → nil", "pop nil → 5"];
     for text in [
@@ -250,7 +250,7 @@ fn a_model_gets_operations_as_they_were_recorded() {
 }
 
 #[test]
-fn ordinary_variations_are_read() {
+fn accepts_common_format_variations() {
     let long = "x".repeat(100_000);
     for (text, operations) in [
         ("client,op,value,start,end\n1,write,1,1,2\nTotal,,1,1,2\n".to_owned(), 1),
@@ -263,10 +263,12 @@ fn ordinary_variations_are_read() {
             1,
         ),
     ] {
-        assert_eq!(described(&text).len(), operations);
+        assert_eq!(describe_operations(&text).len(), operations);
     }
     assert_eq!(
-        described(r#"{"client":1,"op":"put","key":"k","args":{"value":"a"},"call_ns":1,"return_ns":2,"response":{}}"#),
+        describe_operations(
+            r#"{"client":1,"op":"put","key":"k","args":{"value":"a"},"call_ns":1,"return_ns":2,"response":{}}"#
+        ),
         ["put {key k, value a} → nil"]
     );
 }

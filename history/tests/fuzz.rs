@@ -12,9 +12,9 @@ use tribunal_history::import::Stream;
 use tribunal_history::{Event, export, jsonl};
 
 /// A random number generator: splitmix64 (Steele, Lea and Flood 2014).
-struct Draw(u64);
+struct SplitMix64(u64);
 
-impl Draw {
+impl SplitMix64 {
     fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -81,7 +81,7 @@ const WORDS: [&[u8]; 24] = [
     b"\xe2\x82",
 ];
 
-fn change(draw: &mut Draw, bytes: &mut Vec<u8>, others: &[(PathBuf, Vec<u8>)]) {
+fn mutate(draw: &mut SplitMix64, bytes: &mut Vec<u8>, others: &[(PathBuf, Vec<u8>)]) {
     for _ in 0..=draw.below(4) {
         let place = draw.below(bytes.len());
         let length = draw.below(40).min(bytes.len() - place);
@@ -117,7 +117,7 @@ fn read(bytes: &[u8]) -> Result<Vec<Event>, String> {
     stream.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 
-fn written_again(events: &[Event]) -> Vec<Vec<u8>> {
+fn reencode(events: &[Event]) -> Vec<Vec<u8>> {
     let mut files = Vec::new();
     let mut writer = jsonl::Writer::new(Vec::new()).expect("a vector takes everything");
     for event in events {
@@ -134,10 +134,10 @@ fn written_again(events: &[Event]) -> Vec<Vec<u8>> {
     files
 }
 
-fn holds(bytes: &[u8], what: &str) -> bool {
+fn assert_read_or_rejected(bytes: &[u8], what: &str) -> bool {
     match read(bytes) {
         Ok(events) => {
-            for file in written_again(&events) {
+            for file in reencode(&events) {
                 assert_eq!(read(&file).as_ref(), Ok(&events), "{what}");
             }
             // Some histories have no form in EDN; those that have one are read again.
@@ -158,9 +158,9 @@ fn holds(bytes: &[u8], what: &str) -> bool {
 }
 
 #[test]
-fn every_file_of_the_corpus_is_read_or_refused() {
+fn corpus_files_are_read_or_rejected() {
     for (path, bytes) in corpus() {
-        let is_good = holds(&bytes, &path.display().to_string());
+        let is_good = assert_read_or_rejected(&bytes, &path.display().to_string());
         let is_bad = path
             .file_stem()
             .is_some_and(|name| name.to_string_lossy().starts_with("bad"));
@@ -169,25 +169,28 @@ fn every_file_of_the_corpus_is_read_or_refused() {
 }
 
 #[test]
-fn no_change_of_a_file_breaks_a_parser() {
+fn parsers_survive_mutated_files() {
     let corpus = corpus();
     let mut read = 0;
     for (number, (path, bytes)) in corpus.iter().enumerate() {
-        let mut draw = Draw(number as u64);
+        let mut draw = SplitMix64(number as u64);
         for round in 0..rounds() {
             let mut changed = bytes.clone();
-            change(&mut draw, &mut changed, &corpus);
-            read += usize::from(holds(&changed, &format!("round {round} of {}", path.display())));
+            mutate(&mut draw, &mut changed, &corpus);
+            read += usize::from(assert_read_or_rejected(
+                &changed,
+                &format!("round {round} of {}", path.display()),
+            ));
         }
     }
     assert!(read > corpus.len(), "only {read} changed files were histories");
 }
 
 #[test]
-fn blocks_of_the_binary_form_are_changed_inside_their_checks() {
+fn binary_reader_survives_mutated_blocks_with_valid_checksums() {
     // The crc32c detects any change inside a block, which would hide the code behind it from the test: here it is
     // corrected.
-    let mut draw = Draw(77);
+    let mut draw = SplitMix64(77);
     let mut outcomes = [0, 0];
     for (_, bytes) in corpus()
         .iter()
@@ -227,7 +230,7 @@ fn blocks_of_the_binary_form_are_changed_inside_their_checks() {
             head.extend_from_slice(&crc32c::crc32c(&head).to_le_bytes());
             file.extend(head);
             file.extend(content);
-            outcomes[usize::from(holds(&file, &format!("round {round}")))] += 1;
+            outcomes[usize::from(assert_read_or_rejected(&file, &format!("round {round}")))] += 1;
         }
     }
     assert!(outcomes.iter().all(|count| *count > 0), "{outcomes:?}");

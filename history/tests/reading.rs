@@ -25,11 +25,11 @@ fn guess(text: &str) -> Guess {
 }
 
 /// Returns each operation with those that it overlaps, which is all that a checker knows of their order.
-fn described(text: &str) -> Vec<String> {
-    described_events(&read(text).unwrap_or_else(|error| panic!("{error}: {text}")))
+fn describe_operations(text: &str) -> Vec<String> {
+    describe_events(&read(text).unwrap_or_else(|error| panic!("{error}: {text}")))
 }
 
-fn described_events(events: &[Event]) -> Vec<String> {
+fn describe_events(events: &[Event]) -> Vec<String> {
     let operations = pair(events).expect("importers pair");
     let ended = |index: usize| operations[index].completed.unwrap_or(Seq(u64::MAX));
     let mut described: Vec<String> = (0..operations.len())
@@ -75,7 +75,7 @@ struct Row {
 
 /// Returns interleaved rows of clients that run one operation after another. No value occurs twice, so that each
 /// identifies its operation.
-fn rows(requests: &[Request]) -> Vec<Row> {
+fn interleave_rows(requests: &[Request]) -> Vec<Row> {
     let mut open: BTreeMap<usize, Row> = BTreeMap::new();
     let mut rows: Vec<Row> = Vec::new();
     for (index, one) in requests.iter().enumerate() {
@@ -110,7 +110,7 @@ fn rows(requests: &[Request]) -> Vec<Row> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum FileFormat {
     Edn,
     JsonLines,
     JsonArray,
@@ -125,8 +125,8 @@ enum Form {
 
 /// Form of the rows.
 #[derive(Clone, Debug)]
-struct Style {
-    form: Form,
+struct RowStyle {
+    form: FileFormat,
     is_keyed: bool,
     /// True if the order is given by an index, false if by a time.
     by_index: bool,
@@ -136,7 +136,7 @@ struct Style {
 }
 
 /// Returns each operation in one row, with the times of both its events.
-fn whole(rows: &[Row], style: &Style) -> Vec<String> {
+fn format_operation_rows(rows: &[Row], style: &RowStyle) -> Vec<String> {
     let begins = rows.iter().enumerate().filter(|(_, row)| row.kind == "invoke");
     let line = |(index, begun): (usize, &Row)| {
         let mut later = rows.iter().enumerate().skip(index + 1);
@@ -153,7 +153,7 @@ fn whole(rows: &[Row], style: &Style) -> Vec<String> {
             end.map(|(end, _)| 1_000 * end),
             end.map(|(_, row)| row.kind),
         );
-        if style.form == Form::Table {
+        if style.form == FileFormat::Table {
             let key = if style.is_keyed { key } else { String::new() };
             let end = end.map_or_else(String::new, |end| end.to_string());
             return format!(
@@ -175,13 +175,13 @@ fn whole(rows: &[Row], style: &Style) -> Vec<String> {
     begins.map(line).collect()
 }
 
-fn write(rows: &[Row], style: &Style) -> String {
+fn format_history(rows: &[Row], style: &RowStyle) -> String {
     let mut lines: Vec<String> = Vec::new();
-    if matches!(style.form, Form::Whole | Form::Table) {
-        lines = whole(rows, style);
+    if matches!(style.form, FileFormat::Whole | FileFormat::Table) {
+        lines = format_operation_rows(rows, style);
         let order = style.order.iter().filter(|index| **index < lines.len());
         let mut ordered: Vec<&str> = order.map(|index| lines[*index].as_str()).collect();
-        if style.form == Form::Table {
+        if style.form == FileFormat::Table {
             ordered.insert(0, "client,operation,key,value,start,end,result");
         }
         return ordered.join("\n");
@@ -193,7 +193,7 @@ fn write(rows: &[Row], style: &Style) -> String {
         };
         let client = match (style.is_named, style.form) {
             (false, _) => format!("{}", 7 * row.client),
-            (true, Form::Edn | Form::Log) => format!(":c{}", row.client),
+            (true, FileFormat::Edn | FileFormat::Log) => format!(":c{}", row.client),
             (true, _) => format!("\"c{}\"", row.client),
         };
         let Row { kind, function, .. } = row;
@@ -202,12 +202,12 @@ fn write(rows: &[Row], style: &Style) -> String {
             false => ("time", 1_000 * index),
         };
         lines.push(match style.form {
-            Form::Edn => format!(
+            FileFormat::Edn => format!(
                 "{{:process {client}, :type :{kind}, :f :{function}, :value {value}, :{} {}}}",
                 order.0, order.1
             ),
-            Form::Log => format!("INFO  jepsen.util - {client}\t:{kind}\t:{function}\t{value}"),
-            Form::OtherNames => format!(
+            FileFormat::Log => format!("INFO  jepsen.util - {client}\t:{kind}\t:{function}\t{value}"),
+            FileFormat::OtherNames => format!(
                 r#"{{"worker": {client}, "status": "{kind}", "op": "{function}", {}"v": {}, "{}": {}}}"#,
                 if style.is_keyed {
                     format!(r#""k": "k{}", "#, row.key)
@@ -218,8 +218,8 @@ fn write(rows: &[Row], style: &Style) -> String {
                 if style.by_index { "idx" } else { "ts" },
                 order.1
             ),
-            Form::Whole | Form::Table => unreachable!("written above"),
-            Form::JsonLines | Form::JsonArray => format!(
+            FileFormat::Whole | FileFormat::Table => unreachable!("written above"),
+            FileFormat::JsonLines | FileFormat::JsonArray => format!(
                 r#"{{"process": {client}, "type": "{kind}", "f": "{function}", "value": {}, "{}": {}}}"#,
                 value.replace("nil", "null").replace(' ', ", "),
                 order.0,
@@ -228,7 +228,7 @@ fn write(rows: &[Row], style: &Style) -> String {
         });
     }
     // The order of a log is that of its lines.
-    if style.form != Form::Log {
+    if style.form != FileFormat::Log {
         lines = style
             .order
             .iter()
@@ -237,24 +237,24 @@ fn write(rows: &[Row], style: &Style) -> String {
             .collect();
     }
     match style.form {
-        Form::JsonArray => format!("[{}]", lines.join(",\n")),
+        FileFormat::JsonArray => format!("[{}]", lines.join(",\n")),
         _ => lines.join("\n"),
     }
 }
 
-fn styles() -> impl Strategy<Value = Style> {
+fn styles() -> impl Strategy<Value = RowStyle> {
     let form = prop::sample::select(vec![
-        Form::Edn,
-        Form::JsonLines,
-        Form::JsonArray,
-        Form::Log,
-        Form::OtherNames,
-        Form::Whole,
-        Form::Table,
+        FileFormat::Edn,
+        FileFormat::JsonLines,
+        FileFormat::JsonArray,
+        FileFormat::Log,
+        FileFormat::OtherNames,
+        FileFormat::Whole,
+        FileFormat::Table,
     ]);
     let order = Just((0..200).collect::<Vec<usize>>()).prop_shuffle();
     (form, any::<bool>(), any::<bool>(), any::<bool>(), order).prop_map(
-        |(form, is_keyed, by_index, is_named, order)| Style {
+        |(form, is_keyed, by_index, is_named, order)| RowStyle {
             form,
             is_keyed,
             by_index,
@@ -278,14 +278,14 @@ fn histories() -> impl Strategy<Value = Vec<Request>> {
 
 proptest! {
     #[test]
-    fn a_history_is_the_same_however_it_is_written(requests in histories(), one in styles(), other in styles()) {
-        let mut rows = rows(&requests);
+    fn all_formats_import_same_history(requests in histories(), one in styles(), other in styles()) {
+        let mut rows = interleave_rows(&requests);
         // A read or a compare-and-set shows that rows have keys.
         rows.insert(0, Row { client: 9, kind: "invoke", function: "read", key: 0, value: "nil".to_owned() });
-        let other = Style { is_keyed: one.is_keyed, ..other };
-        let first = write(&rows, &one);
-        let second = write(&rows, &other);
-        prop_assert_eq!(described(&first), described(&second), "{}\n\n{}", first, second);
+        let other = RowStyle { is_keyed: one.is_keyed, ..other };
+        let first = format_history(&rows, &one);
+        let second = format_history(&rows, &other);
+        prop_assert_eq!(describe_operations(&first), describe_operations(&second), "{}\n\n{}", first, second);
         // Tribunal's own format gives the same events, whatever the order of its lines.
         let events = read(&first).expect("reads");
         let mut lines: Vec<String> = events.iter().map(|event| serde_json::to_string(event).expect("an event")).collect();
@@ -296,7 +296,7 @@ proptest! {
 }
 
 #[test]
-fn rows_are_in_the_order_that_they_tell() {
+fn rows_are_sorted_by_index_or_time() {
     let row = |line: &str| format!("{{:process {line}}}");
     let rows = |order: [&str; 4]| {
         let rows = [
@@ -310,7 +310,7 @@ fn rows_are_in_the_order_that_they_tell() {
             .zip(order)
             .map(|(rest, order)| row(&format!("{rest}, {order}")))
             .collect();
-        described(&rows.join("\n"))
+        describe_operations(&rows.join("\n"))
     };
     let overlap = ["read nil Ok nil after ", "write {value 8} Ok nil after "];
     let apart = ["read nil Ok nil after write {value 8}", "write {value 8} Ok nil after "];
@@ -334,7 +334,7 @@ fn rows_are_in_the_order_that_they_tell() {
         {:process 1, :type :invoke, :f :read, :time 20}\n{:process 1, :type :ok, :f :read, :value 8, :time 30}
         {:process 0, :type :invoke, :f :write, :value 8, :time 10}\n{:process 0, :type :ok, :f :write, :value 8, :time 20}";
     assert_eq!(
-        described(logs),
+        describe_operations(logs),
         [
             "read nil Ok 8 after ",
             "read nil Ok nil after ",
@@ -344,7 +344,7 @@ fn rows_are_in_the_order_that_they_tell() {
 }
 
 #[test]
-fn an_index_and_a_time_that_tell_different_histories_are_named() {
+fn reports_conflicting_index_and_time() {
     let text = "{:process 0, :type :invoke, :f :write, :value 8, :index 0, :time 10}
 {:process 0, :type :ok, :f :write, :value 8, :index 1, :time 90000000000}
 {:process 1, :type :invoke, :f :read, :index 2, :time 20}
@@ -378,19 +378,19 @@ fn every_kind_of_object_may_have_keys() {
              {{:process 0, :type :ok, :f :{function}, :value [\"cart\" {returned}]}}"
         );
         assert!(
-            described(&text).contains(&expected.to_owned()),
+            describe_operations(&text).contains(&expected.to_owned()),
             "{:?}",
-            described(&text)
+            describe_operations(&text)
         );
     }
     // Elements that are pairs are not keys, since a read has none.
     let pairs = "{:process 0, :type :invoke, :f :add, :value [1 2]}\n{:process 0, :type :ok, :f :add, :value [1 2]}
         {:process 0, :type :invoke, :f :read, :value nil}\n{:process 0, :type :ok, :f :read, :value #{[1 2]}}";
-    assert_eq!(described(pairs)[0], "add {value [1 2]} Ok nil after ");
+    assert_eq!(describe_operations(pairs)[0], "add {value [1 2]} Ok nil after ");
 }
 
 #[test]
-fn a_row_without_a_key_is_left_out_or_named() {
+fn row_without_key_is_skipped_or_rejected() {
     let keyed =
         "{:process 0, :type :invoke, :f :read, :value [1 nil]}\n{:process 0, :type :ok, :f :read, :value [1 nil]}\n";
     let bare = |f: &str, value: &str, kind: &str| {
@@ -400,7 +400,7 @@ fn a_row_without_a_key_is_left_out_or_named() {
     };
     for (f, value, kind) in [("read", "nil", "fail"), ("read", "nil", "info"), ("write", "4", "fail")] {
         let text = bare(f, value, kind);
-        assert_eq!(described(&text), ["read {key 1} Ok nil after "], "{text}");
+        assert_eq!(describe_operations(&text), ["read {key 1} Ok nil after "], "{text}");
         assert!(
             notes(&text)[0].starts_with("ignored 1 operation that had no key"),
             "{:?}",
@@ -414,7 +414,7 @@ fn a_row_without_a_key_is_left_out_or_named() {
 }
 
 #[test]
-fn clients_may_be_called_anything() {
+fn accepts_arbitrary_client_names() {
     let text = "{:process :loader, :type :invoke, :f :write, :value 1}
         {:process 4, :type :invoke, :f :read}
         {:process -1, :type :invoke, :f :write, :value 2}
@@ -441,7 +441,7 @@ fn clients_may_be_called_anything() {
 }
 
 #[test]
-fn what_the_nemesis_did_is_on_its_lane() {
+fn imports_nemesis_actions_as_nemesis_events() {
     let row = |f: &str, value: &str, time: u64| {
         format!("{{:process :nemesis, :type :info, :f :{f}, :value {value}, :time {time}}}\n")
     };
@@ -479,7 +479,7 @@ fn what_the_nemesis_did_is_on_its_lane() {
 }
 
 #[test]
-fn a_specification_is_named_only_where_the_values_fit() {
+fn guesses_specification_only_if_values_fit() {
     let history = |rows: &[(&str, &str, &str)]| {
         let mut text = String::new();
         for (f, input, returned) in rows {
@@ -544,7 +544,7 @@ fn a_specification_is_named_only_where_the_values_fit() {
 }
 
 #[test]
-fn answers_about_keys_alone_say_nothing_of_values() {
+fn keys_only_responses_have_no_values() {
     let operation = |input: &str, output: &str| {
         format!(
             "{{\n  \"ClientId\": 1,\n  \"Input\": {input},\n  \"Call\": 10,\n  \"Output\": {output},\n  \"Return\": 20\n}}\n"
@@ -562,7 +562,7 @@ fn answers_about_keys_alone_say_nothing_of_values() {
 }
 
 #[test]
-fn a_time_may_be_a_date() {
+fn accepts_dates_as_times() {
     let row = |client: u8, kind: &str, f: &str, value: &str, time: &str| {
         format!(r#"{{"process":{client},"type":"{kind}","f":"{f}","value":{value},"time":"2024-05-01T{time}"}}"#)
     };
@@ -579,7 +579,7 @@ fn a_time_may_be_a_date() {
     };
     for zone in ["Z", "+02:00", ""] {
         assert_eq!(
-            described(&rows(zone)),
+            describe_operations(&rows(zone)),
             ["read nil Ok 1 after write {value 1}", "write {value 1} Ok nil after "]
         );
         let times: Vec<u64> = read(&rows(zone)).expect("reads").iter().map(Event::time_ns).collect();
@@ -590,7 +590,7 @@ fn a_time_may_be_a_date() {
 }
 
 #[test]
-fn an_object_around_all_rows_is_named() {
+fn reports_wrapper_object_around_rows() {
     let text = r#"{"f": "run", "history": [{"process":0,"type":"invoke","f":"read","value":null}]}"#;
     let error = read(text).expect_err("no row").to_string();
     assert!(

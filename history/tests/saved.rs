@@ -45,7 +45,7 @@ fn read(bytes: Vec<u8>) -> Result<Vec<Event>, String> {
     Ok(events)
 }
 
-fn utf16(text: &str, mark: &[u8], bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+fn encode_utf16(text: &str, mark: &[u8], bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     mark.iter()
         .copied()
         .chain(text.encode_utf16().flat_map(bytes))
@@ -59,7 +59,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_history_is_the_same_however_it_was_saved() {
+fn all_encodings_import_same_history() {
     for (name, text) in SAMPLES {
         let plain = read(text.as_bytes().to_vec()).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(plain.len(), 2, "{name}");
@@ -71,11 +71,17 @@ fn a_history_is_the_same_however_it_was_saved() {
             ("and a last one", format!("{windows}\r\n").into_bytes()),
             ("carriage returns alone", text.replace('\n', "\r").into_bytes()),
             ("a byte order mark", format!("\u{feff}{text}").into_bytes()),
-            ("UTF-16", utf16(&windows, b"\xff\xfe", u16::to_le_bytes)),
-            ("UTF-16, the other way", utf16(text, b"\xfe\xff", u16::to_be_bytes)),
-            ("UTF-16 without a mark", utf16(text, b"", u16::to_le_bytes)),
+            ("UTF-16", encode_utf16(&windows, b"\xff\xfe", u16::to_le_bytes)),
+            (
+                "UTF-16, the other way",
+                encode_utf16(text, b"\xfe\xff", u16::to_be_bytes),
+            ),
+            ("UTF-16 without a mark", encode_utf16(text, b"", u16::to_le_bytes)),
             ("gzip", gzip(text.as_bytes())),
-            ("gzip of UTF-16", gzip(&utf16(text, b"\xff\xfe", u16::to_le_bytes))),
+            (
+                "gzip of UTF-16",
+                gzip(&encode_utf16(text, b"\xff\xfe", u16::to_le_bytes)),
+            ),
         ] {
             assert_eq!(read(bytes).as_ref(), Ok(&plain), "{name} with {encoding}");
         }
@@ -83,7 +89,7 @@ fn a_history_is_the_same_however_it_was_saved() {
 }
 
 #[test]
-fn a_legacy_code_page_is_named_with_its_line() {
+fn legacy_code_page_error_has_line_number() {
     for (name, text) in SAMPLES {
         let latin: Vec<u8> = text.chars().map(|char| char as u8).collect();
         let error = read(latin).expect_err("nobody knows which letter that is");
@@ -94,7 +100,7 @@ fn a_legacy_code_page_is_named_with_its_line() {
 }
 
 #[test]
-fn a_file_that_was_cut_off_is_never_taken_for_a_whole_one() {
+fn detects_truncated_files() {
     for (name, text) in SAMPLES {
         let cut = &text.as_bytes()[..text.len() - 6];
         let packed = gzip(text.as_bytes());

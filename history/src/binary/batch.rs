@@ -1,6 +1,6 @@
 //! Events that are read together into reused memory.
 
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, completion_event};
 use crate::flat::{Span, Store};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::value::Value;
@@ -87,7 +87,7 @@ impl Batch {
                 seq: *seq,
                 time_ns: *time_ns,
                 process: *process,
-                function: function.of(&self.store.texts),
+                function: function.as_str(&self.store.texts),
                 input: self.store.view(*input),
             }),
             EventHeader::End {
@@ -129,7 +129,7 @@ impl Batch {
     }
 
     fn event_with(&self, head: &EventHeader, value: impl Fn(u32) -> Value) -> Event {
-        let text = |text: Span| text.of(&self.store.texts).to_owned();
+        let text = |text: Span| text.as_str(&self.store.texts).to_owned();
         match *head {
             EventHeader::Invoke {
                 seq,
@@ -173,7 +173,7 @@ impl Batch {
                         text: text(words),
                     }),
                 };
-                ended(ending, completion)
+                completion_event(ending, completion)
             }
             EventHeader::Other(index) => self.others[index as usize].clone(),
         }

@@ -51,6 +51,36 @@ pub enum BinaryError {
     },
 }
 
+/// The reason why the header of a file is rejected.
+#[derive(Debug, thiserror::Error)]
+enum HeaderError {
+    #[error("not a Tribunal binary history")]
+    WrongMagic,
+    #[error("expected a header of {HEAD_BYTES} bytes, found {length}")]
+    TooShort { length: usize },
+    #[error("the header is corrupt (CRC-32C mismatch)")]
+    ChecksumMismatch,
+    #[error(
+        "unsupported binary history version {layout} with event version {events}; this program reads \
+         version {VERSION} with event versions {min} to {max}",
+        min = Header::VERSION_MIN,
+        max = Header::VERSION
+    )]
+    UnsupportedVersion { layout: u16, events: u16 },
+}
+
+/// The reason why an event in a block cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+enum DecodeError {
+    #[error("expected the start of an event")]
+    UnknownEventKind,
+    #[error("not an event: {0}")]
+    InvalidJson(serde_json::Error),
+    /// The error that the [`Cursor`] recorded.
+    #[error("{0}")]
+    Malformed(&'static str),
+}
+
 /// Reads a history event by event, with at most one block in memory.
 pub struct Reader {
     path: PathBuf,
@@ -62,7 +92,7 @@ pub struct Reader {
     stored: Vec<u8>,
     plain: Vec<u8>,
     at: usize,
-    tables: Tables,
+    tables: BlockTables,
     /// Events that were read, of which the first `taken` were returned.
     batch: Batch,
     taken: usize,
@@ -75,7 +105,7 @@ pub struct Reader {
 
 /// Data that later events of a block refer to.
 #[derive(Default)]
-struct Tables {
+struct BlockTables {
     /// All strings written out in the block, concatenated.
     written: String,
     /// The strings among them that have a number.
@@ -86,7 +116,7 @@ struct Tables {
     revision: i64,
 }
 
-impl Tables {
+impl BlockTables {
     /// Resets the tables for a new block.
     fn clear(&mut self) {
         self.written.clear();
@@ -118,7 +148,7 @@ impl Reader {
             stored: Vec::new(),
             plain: Vec::new(),
             at: 0,
-            tables: Tables::default(),
+            tables: BlockTables::default(),
             batch: Batch::default(),
             taken: 0,
             wrong: None,
@@ -126,10 +156,10 @@ impl Reader {
             truncated: false,
             is_at_end: false,
         };
-        reader.fill(HEAD_BYTES)?;
-        reader.head().map_err(|what| BinaryError::Head {
+        reader.read_stored_bytes(HEAD_BYTES)?;
+        reader.validate_header().map_err(|error| BinaryError::Head {
             path: path.to_owned(),
-            what,
+            what: error.to_string(),
         })?;
         Ok(reader)
     }
@@ -142,13 +172,13 @@ impl Reader {
 
     /// Returns the next event; `None` at the end.
     pub fn next_event(&mut self) -> Result<Option<Event>, BinaryError> {
-        let next = self.next_head()?;
+        let next = self.next_event_header()?;
         Ok(next.map(|head| self.batch.event(&head)))
     }
 
     /// Returns a view of the next event, which is several times as fast; `None` at the end.
     pub fn next_view(&mut self) -> Result<Option<EventView<'_>>, BinaryError> {
-        let next = self.next_head()?;
+        let next = self.next_event_header()?;
         Ok(next.map(|head| self.batch.view(&head)))
     }
 
@@ -157,7 +187,7 @@ impl Reader {
     /// what is looked at on another.
     pub fn next_batch(&mut self, batch: &mut Batch) -> Result<(), BinaryError> {
         if self.taken == self.batch.heads.len() {
-            return self.read(batch);
+            return self.fill_batch(batch);
         }
         // Some events of the last batch were returned one by one; return the rest.
         std::mem::swap(batch, &mut self.batch);
@@ -168,10 +198,10 @@ impl Reader {
     }
 
     #[inline]
-    fn next_head(&mut self) -> Result<Option<EventHeader>, BinaryError> {
+    fn next_event_header(&mut self) -> Result<Option<EventHeader>, BinaryError> {
         if self.taken == self.batch.heads.len() {
             let mut batch = std::mem::take(&mut self.batch);
-            let read = self.read(&mut batch);
+            let read = self.fill_batch(&mut batch);
             self.batch = batch;
             self.taken = 0;
             read?;
@@ -181,7 +211,7 @@ impl Reader {
         Ok(head)
     }
 
-    fn read(&mut self, batch: &mut Batch) -> Result<(), BinaryError> {
+    fn fill_batch(&mut self, batch: &mut Batch) -> Result<(), BinaryError> {
         batch.clear();
         while self.at == self.plain.len() {
             if let Some(wrong) = self.wrong.take() {
@@ -198,16 +228,16 @@ impl Reader {
             text_bytes: 0,
             values: 0,
         };
-        let (left, wrong) = decoder.events();
+        let (left, error) = decoder.decode_events();
         batch.store.texts.push_str(&self.tables.written);
         self.events += batch.heads.len() as u64;
         self.at = self.plain.len() - left;
-        if let Some(what) = wrong {
+        if let Some(error) = error {
             self.wrong = Some(BinaryError::Corrupt {
                 path: self.path.clone(),
                 block: self.block,
                 within: self.at,
-                what,
+                what: error.to_string(),
             });
             // Nothing after an error can be interpreted.
             self.at = self.plain.len();
@@ -219,37 +249,31 @@ impl Reader {
         }
     }
 
-    fn head(&self) -> Result<(), String> {
+    fn validate_header(&self) -> Result<(), HeaderError> {
         if !self.stored.starts_with(&MAGIC) {
-            return Err("not a Tribunal binary history".to_owned());
+            return Err(HeaderError::WrongMagic);
         }
         if self.stored.len() < HEAD_BYTES {
-            return Err(format!(
-                "expected a header of {HEAD_BYTES} bytes, found {}",
-                self.stored.len()
-            ));
+            return Err(HeaderError::TooShort {
+                length: self.stored.len(),
+            });
         }
         let (head, crc) = self.stored.split_at(HEAD_BYTES - 4);
         if crc != crc32c::crc32c(head).to_le_bytes() {
-            return Err("the header is corrupt (CRC-32C mismatch)".to_owned());
+            return Err(HeaderError::ChecksumMismatch);
         }
         let number = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         let layout = number(MAGIC.len());
         let events = number(MAGIC.len() + 2);
         let known = Header::VERSION_MIN..=Header::VERSION;
         if layout != VERSION || !known.contains(&u32::from(events)) {
-            return Err(format!(
-                "unsupported binary history version {layout} with event version {events}; this program reads \
-                 version {VERSION} with event versions {} to {}",
-                known.start(),
-                known.end()
-            ));
+            return Err(HeaderError::UnsupportedVersion { layout, events });
         }
         Ok(())
     }
 
     /// Reads up to `count` bytes into `stored`.
-    fn fill(&mut self, count: usize) -> Result<(), BinaryError> {
+    fn read_stored_bytes(&mut self, count: usize) -> Result<(), BinaryError> {
         self.stored.clear();
         let read = (&mut self.source)
             .take(count as u64)
@@ -271,13 +295,13 @@ impl Reader {
         }
         self.tables.clear();
         self.block = self.offset;
-        self.fill(BLOCK_HEAD_BYTES)?;
+        self.read_stored_bytes(BLOCK_HEAD_BYTES)?;
         if self.stored.len() < BLOCK_HEAD_BYTES {
-            return Ok(self.cut_off());
+            return Ok(self.mark_truncated());
         }
         let (head, crc) = self.stored.split_at(BLOCK_HEAD_BYTES - 4);
         if crc != crc32c::crc32c(head).to_le_bytes() {
-            return self.corrupt("the block header is corrupt (CRC-32C mismatch)");
+            return self.corrupt_block_error("the block header is corrupt (CRC-32C mismatch)");
         }
         let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let kind = head[0];
@@ -285,55 +309,55 @@ impl Reader {
         let plain = number(5) as usize;
         let crc = number(9);
         if stored > BLOCK_BYTES_MAX || plain > BLOCK_BYTES_MAX {
-            return self.corrupt(&format!("the block is larger than {BLOCK_BYTES_MAX} bytes"));
+            return self.corrupt_block_error(&format!("the block is larger than {BLOCK_BYTES_MAX} bytes"));
         }
-        self.fill(stored)?;
+        self.read_stored_bytes(stored)?;
         if self.stored.len() < stored {
-            return Ok(self.cut_off());
+            return Ok(self.mark_truncated());
         }
         if crc != crc32c::crc32c(&self.stored) {
-            return self.corrupt("the block is corrupt (CRC-32C mismatch)");
+            return self.corrupt_block_error("the block is corrupt (CRC-32C mismatch)");
         }
         match kind {
             block::PLAIN if stored == plain => std::mem::swap(&mut self.stored, &mut self.plain),
             block::DEFLATED => {
                 let mut decoder = DeflateDecoder::new(self.stored.as_slice()).take(plain as u64 + 1);
                 if decoder.read_to_end(&mut self.plain).is_err() || self.plain.len() != plain {
-                    return self.corrupt(&format!("expected {plain} bytes compressed with deflate"));
+                    return self.corrupt_block_error(&format!("expected {plain} bytes compressed with deflate"));
                 }
             }
             block::END => {
                 let mut cursor = Cursor::new(&self.stored);
-                let count = cursor.number();
-                if cursor.wrong().is_some() || count != self.events {
+                let count = cursor.read_varint();
+                if cursor.first_error().is_some() || count != self.events {
                     let read = self.events;
                     let found = cursor
-                        .wrong()
+                        .first_error()
                         .map_or_else(|| count.to_string(), |(what, _)| what.to_owned());
-                    return self.corrupt(&format!(
+                    return self.corrupt_block_error(&format!(
                         "read {read} events, but the trailer says that there are {found}"
                     ));
                 }
                 self.is_at_end = true;
                 self.block = self.offset;
-                self.fill(1)?;
+                self.read_stored_bytes(1)?;
                 if !self.stored.is_empty() {
-                    return self.corrupt("unexpected data after the end of the history");
+                    return self.corrupt_block_error("unexpected data after the end of the history");
                 }
                 return Ok(false);
             }
-            _ => return self.corrupt(&format!("expected a block of kind 1, 2 or 3, found kind {kind}")),
+            _ => return self.corrupt_block_error(&format!("expected a block of kind 1, 2 or 3, found kind {kind}")),
         }
         Ok(true)
     }
 
-    fn cut_off(&mut self) -> bool {
+    fn mark_truncated(&mut self) -> bool {
         self.truncated = true;
         self.is_at_end = true;
         false
     }
 
-    fn corrupt(&mut self, what: &str) -> Result<bool, BinaryError> {
+    fn corrupt_block_error(&mut self, what: &str) -> Result<bool, BinaryError> {
         self.plain.clear();
         self.is_at_end = true;
         Err(BinaryError::Corrupt {
@@ -356,7 +380,7 @@ impl Iterator for Reader {
 /// Reads the events of a block.
 struct Decoder<'a> {
     cursor: Cursor<'a>,
-    tables: &'a mut Tables,
+    tables: &'a mut BlockTables,
     batch: &'a mut Batch,
     /// Bytes of strings and number of values in the current event.
     text_bytes: usize,
@@ -366,65 +390,66 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     /// Reads events until the batch is full. Returns the number of bytes left after the last one or at an error, and
     /// the error.
-    fn events(&mut self) -> (usize, Option<String>) {
-        while self.cursor.left() > 0 && !self.batch.is_full() {
+    fn decode_events(&mut self) -> (usize, Option<DecodeError>) {
+        while self.cursor.remaining() > 0 && !self.batch.is_full() {
             self.text_bytes = 0;
             self.values = 1;
-            let head = match self.event() {
+            let head = match self.decode_event() {
                 Ok(head) => head,
-                Err(what) => return (self.cursor.left(), Some(what)),
+                Err(error) => return (self.cursor.remaining(), Some(error)),
             };
             if self.text_bytes > LINE_BYTES_MAX {
-                self.cursor.refuse("the strings of an event exceed the size limit");
+                self.cursor
+                    .record_error("the strings of an event exceed the size limit");
             }
-            if let Some((what, left)) = self.cursor.wrong() {
-                return (left, Some(what.to_owned()));
+            if let Some((what, left)) = self.cursor.first_error() {
+                return (left, Some(DecodeError::Malformed(what)));
             }
             self.batch.heads.push(head);
         }
-        (self.cursor.left(), None)
+        (self.cursor.remaining(), None)
     }
 
     #[inline]
-    fn event(&mut self) -> Result<EventHeader, String> {
-        let first = self.cursor.byte();
+    fn decode_event(&mut self) -> Result<EventHeader, DecodeError> {
+        let first = self.cursor.read_byte();
         let ending = match first & kind::MASK {
             kind::OK => Some(Ending::Ok),
             kind::FAIL => Some(Ending::Fail),
             kind::INFO => Some(Ending::Info),
             kind::INVOKE if first == kind::INVOKE => None,
-            kind::OTHER if first == kind::OTHER => return self.other(),
-            _ => return Err("expected the start of an event".to_owned()),
+            kind::OTHER if first == kind::OTHER => return self.decode_json_event(),
+            _ => return Err(DecodeError::UnknownEventKind),
         };
-        let (seq, time_ns) = self.seq_and_time();
-        let process = self.process();
+        let (seq, time_ns) = self.decode_seq_and_time();
+        let process = self.decode_process();
         Ok(match ending {
             None => EventHeader::Invoke {
                 seq,
                 time_ns,
                 process,
-                node: self.node(),
-                function: self.text(),
-                input: self.root(true),
+                node: self.decode_node(),
+                function: self.decode_text(),
+                input: self.decode_root_value(true),
             },
             Some(ending) => EventHeader::End {
                 ending,
                 seq,
                 time_ns,
                 process,
-                output: self.root(first & has::OUTPUT != 0),
-                extra: (first & has::EXTRA != 0).then(|| self.extra(first)),
+                output: self.decode_root_value(first & has::OUTPUT != 0),
+                extra: (first & has::EXTRA != 0).then(|| self.decode_completion_details(first)),
             },
         })
     }
 
-    fn other(&mut self) -> Result<EventHeader, String> {
-        let length = self.cursor.number();
+    fn decode_json_event(&mut self) -> Result<EventHeader, DecodeError> {
+        let length = self.cursor.read_varint();
         let json = self.cursor.take(length);
-        if let Some((what, _)) = self.cursor.wrong() {
-            return Err(what.to_owned());
+        if let Some((what, _)) = self.cursor.first_error() {
+            return Err(DecodeError::Malformed(what));
         }
-        let event: Event = serde_json::from_slice(json).map_err(|error| format!("not an event: {error}"))?;
+        let event: Event = serde_json::from_slice(json).map_err(DecodeError::InvalidJson)?;
         self.tables.seq = event.seq().0;
         self.tables.time_ns = event.time_ns();
         self.batch.others.push(event);
@@ -432,45 +457,45 @@ impl Decoder<'_> {
     }
 
     /// Reads the fields of a completion besides its output, and returns their index.
-    fn extra(&mut self, first: u8) -> u32 {
+    fn decode_completion_details(&mut self, first: u8) -> u32 {
         let mut extra = CompletionDetails::default();
         if first & has::REVISION != 0 {
-            self.tables.revision = self.tables.revision.wrapping_add(self.cursor.signed());
+            self.tables.revision = self.tables.revision.wrapping_add(self.cursor.read_zigzag());
             extra.revision = Some(Revision(self.tables.revision));
         }
-        extra.term = (first & has::TERM != 0).then(|| Term(self.cursor.number()));
-        extra.member = (first & has::MEMBER != 0).then(|| self.member());
-        extra.cause = (first & has::CAUSE != 0).then(|| (self.cause(), self.text()));
+        extra.term = (first & has::TERM != 0).then(|| Term(self.cursor.read_varint()));
+        extra.member = (first & has::MEMBER != 0).then(|| self.decode_member());
+        extra.cause = (first & has::CAUSE != 0).then(|| (self.decode_cause(), self.decode_text()));
         self.batch.extras.push(extra);
         self.batch.extras.len() as u32 - 1
     }
 
     #[inline(always)]
-    fn seq_and_time(&mut self) -> (Seq, u64) {
+    fn decode_seq_and_time(&mut self) -> (Seq, u64) {
         let tables = &mut *self.tables;
-        tables.seq = tables.seq.wrapping_add(self.cursor.signed() as u64);
-        tables.time_ns = tables.time_ns.wrapping_add(self.cursor.signed() as u64);
+        tables.seq = tables.seq.wrapping_add(self.cursor.read_zigzag() as u64);
+        tables.time_ns = tables.time_ns.wrapping_add(self.cursor.read_zigzag() as u64);
         (Seq(tables.seq), tables.time_ns)
     }
 
     #[inline(always)]
-    fn process(&mut self) -> ProcessId {
-        ProcessId(u32::try_from(self.cursor.number()).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a 32-bit process number");
+    fn decode_process(&mut self) -> ProcessId {
+        ProcessId(u32::try_from(self.cursor.read_varint()).unwrap_or_else(|_| {
+            self.cursor.record_error("expected a 32-bit process number");
             0
         }))
     }
 
     #[inline(always)]
-    fn node(&mut self) -> NodeId {
-        NodeId(u16::try_from(self.cursor.number()).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a 16-bit node number");
+    fn decode_node(&mut self) -> NodeId {
+        NodeId(u16::try_from(self.cursor.read_varint()).unwrap_or_else(|_| {
+            self.cursor.record_error("expected a 16-bit node number");
             0
         }))
     }
 
-    fn member(&mut self) -> MemberId {
-        let number = self.cursor.number();
+    fn decode_member(&mut self) -> MemberId {
+        let number = self.cursor.read_varint();
         if number == 0 {
             let mut id = [0; 8];
             let bytes = self.cursor.take(8);
@@ -481,32 +506,32 @@ impl Decoder<'_> {
             }
             return MemberId(id);
         }
-        MemberId(named(&self.tables.members, number).unwrap_or_else(|| {
+        MemberId(get_one_based(&self.tables.members, number).unwrap_or_else(|| {
             self.cursor
-                .refuse("reference to a member that the block has not defined");
+                .record_error("reference to a member that the block has not defined");
             0
         }))
     }
 
-    fn cause(&mut self) -> CauseCode {
-        let code = CAUSE_CODES.get(usize::from(self.cursor.byte()));
+    fn decode_cause(&mut self) -> CauseCode {
+        let code = CAUSE_CODES.get(usize::from(self.cursor.read_byte()));
         code.copied().unwrap_or_else(|| {
-            self.cursor.refuse("expected a cause code");
+            self.cursor.record_error("expected a cause code");
             CauseCode::Unknown
         })
     }
 
     #[inline(always)]
-    fn text(&mut self) -> Span {
-        let number = self.cursor.number();
+    fn decode_text(&mut self) -> Span {
+        let number = self.cursor.read_varint();
         let known = if number == 0 {
-            Some(self.new_text())
+            Some(self.decode_new_text())
         } else {
-            named(&self.tables.texts, number)
+            get_one_based(&self.tables.texts, number)
         };
         let Some(span) = known else {
             self.cursor
-                .refuse("reference to a string that the block has not defined");
+                .record_error("reference to a string that the block has not defined");
             return Span::default();
         };
         self.text_bytes += span.len();
@@ -514,11 +539,11 @@ impl Decoder<'_> {
     }
 
     #[cold]
-    fn new_text(&mut self) -> Span {
-        let length = self.cursor.number();
+    fn decode_new_text(&mut self) -> Span {
+        let length = self.cursor.read_varint();
         let bytes = self.cursor.take(length);
         let text = std::str::from_utf8(bytes).unwrap_or_else(|_| {
-            self.cursor.refuse("expected a UTF-8 string");
+            self.cursor.record_error("expected a UTF-8 string");
             ""
         });
         // Fits, since a block has fewer bytes than that.
@@ -536,10 +561,10 @@ impl Decoder<'_> {
 
     /// Reads the value of an event, or null if it has none, and returns its index.
     #[inline(always)]
-    fn root(&mut self, is_there: bool) -> u32 {
+    fn decode_root_value(&mut self, is_there: bool) -> u32 {
         let begin = self.batch.store.nodes.len() as u32;
         if is_there {
-            self.value(0);
+            self.decode_value(0);
         } else {
             self.batch.store.nodes.push(Node::Null);
         }
@@ -548,27 +573,27 @@ impl Decoder<'_> {
 
     /// Reads a value into the store.
     #[inline(always)]
-    fn value(&mut self, depth: usize) {
-        let node = match self.cursor.byte() {
+    fn decode_value(&mut self, depth: usize) {
+        let node = match self.cursor.read_byte() {
             tag::NULL => Node::Null,
             tag::FALSE => Node::Bool(false),
             tag::TRUE => Node::Bool(true),
-            tag::INT => Node::Int(self.cursor.signed()),
-            tag::TEXT => Node::Text(self.text()),
-            tag::LITERAL => Node::Literal(self.text()),
-            tag @ (tag::LIST | tag::SET | tag::MAP) => return self.values(depth, tag),
-            _ => return self.cursor.refuse("expected the start of a value"),
+            tag::INT => Node::Int(self.cursor.read_zigzag()),
+            tag::TEXT => Node::Text(self.decode_text()),
+            tag::LITERAL => Node::Literal(self.decode_text()),
+            tag @ (tag::LIST | tag::SET | tag::MAP) => return self.decode_collection(depth, tag),
+            _ => return self.cursor.record_error("expected the start of a value"),
         };
         self.batch.store.nodes.push(node);
     }
 
     /// Reads a list, a set or a map into the store.
     #[inline(never)]
-    fn values(&mut self, depth: usize, tag: u8) {
+    fn decode_collection(&mut self, depth: usize, tag: u8) {
         let is_map = tag == tag::MAP;
-        let count = self.count();
+        let count = self.decode_element_count();
         if depth == DEPTH_MAX && count > 0 {
-            return self.cursor.refuse("a value exceeds the nesting limit");
+            return self.cursor.record_error("a value exceeds the nesting limit");
         }
         let head = self.batch.store.nodes.len();
         self.batch.store.nodes.push(Node::Null);
@@ -576,23 +601,23 @@ impl Decoder<'_> {
         // Long lists are mostly of small integers, which need no checks.
         let small = self
             .cursor
-            .small_numbers(tag::INT, if is_map { 0 } else { count as usize });
+            .read_tagged_small_numbers(tag::INT, if is_map { 0 } else { count as usize });
         if !small.is_empty() {
             let number = |[_, zigzag]: &[u8; 2]| Node::Int(i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1));
             self.batch.store.nodes.extend(small.iter().map(number));
         }
         for _ in small.len()..count as usize {
             if is_map {
-                let name = self.text();
+                let name = self.decode_text();
                 let texts = self.tables.written.as_str();
-                if last.is_some_and(|last: Span| !is_before(last.bytes(texts), name.bytes(texts))) {
-                    self.cursor.refuse("expected sorted, unique map keys");
+                if last.is_some_and(|last: Span| !sorts_before(last.bytes(texts), name.bytes(texts))) {
+                    self.cursor.record_error("expected sorted, unique map keys");
                 }
                 last = Some(name);
                 self.batch.store.nodes.push(Node::Text(name));
             }
-            self.value(depth + 1);
-            if self.cursor.wrong().is_some() {
+            self.decode_value(depth + 1);
+            if self.cursor.first_error().is_some() {
                 return;
             }
         }
@@ -606,16 +631,17 @@ impl Decoder<'_> {
     }
 
     /// Reads the number of values that follow; each takes at least one byte.
-    fn count(&mut self) -> u32 {
-        let count = u32::try_from(self.cursor.number()).ok();
-        let count = count.filter(|count| *count as usize <= self.cursor.left());
+    fn decode_element_count(&mut self) -> u32 {
+        let count = u32::try_from(self.cursor.read_varint()).ok();
+        let count = count.filter(|count| *count as usize <= self.cursor.remaining());
         let count = count.unwrap_or_else(|| {
-            self.cursor.refuse("the number of values exceeds the remaining data");
+            self.cursor
+                .record_error("the number of values exceeds the remaining data");
             0
         });
         self.values += count as usize;
         if self.values > EVENT_VALUES_MAX {
-            self.cursor.refuse("an event has too many values");
+            self.cursor.record_error("an event has too many values");
             return 0;
         }
         count
@@ -623,7 +649,7 @@ impl Decoder<'_> {
 }
 
 /// Returns true if one name sorts before another. Most differ in their first byte.
-fn is_before(one: &[u8], other: &[u8]) -> bool {
+fn sorts_before(one: &[u8], other: &[u8]) -> bool {
     match (one, other) {
         ([first, ..], [second, ..]) if first != second => first < second,
         _ => one < other,
@@ -632,6 +658,6 @@ fn is_before(one: &[u8], other: &[u8]) -> bool {
 
 /// Returns the item with this number, counted from 1.
 #[inline]
-fn named<T: Copy>(known: &[T], number: u64) -> Option<T> {
+fn get_one_based<T: Copy>(known: &[T], number: u64) -> Option<T> {
     known.get(usize::try_from(number - 1).ok()?).copied()
 }

@@ -10,7 +10,7 @@ use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::value::Value;
 use crate::view::{CompletionView, EventView, InvocationView, ValueView};
 
-fn events() -> Vec<Event> {
+fn sample_events() -> Vec<Event> {
     let completion = |seq: u64, process: u32| Completion {
         seq: Seq(seq),
         time_ns: seq ^ 1_000,
@@ -72,7 +72,7 @@ fn invoke(seq: u64, process: u32, input: Value) -> Event {
     })
 }
 
-fn written(events: &[Event], compression: Compression) -> Vec<u8> {
+fn encode(events: &[Event], compression: Compression) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), compression).expect("a vector takes everything");
     for event in events {
         writer.write(event).expect("a vector takes everything");
@@ -90,8 +90,8 @@ fn read(bytes: &[u8]) -> Result<(Vec<Event>, bool), String> {
 }
 
 /// Formats everything that is visible of an event.
-fn looks(view: EventView<'_>) -> String {
-    let looks = |mut view: EventView<'_>, value: Value| {
+fn describe_view(view: EventView<'_>) -> String {
+    let describe = |mut view: EventView<'_>, value: Value| {
         if let EventView::Invoke(InvocationView { input: value, .. })
         | EventView::End(CompletionView { output: value, .. }) = &mut view
         {
@@ -100,22 +100,22 @@ fn looks(view: EventView<'_>) -> String {
         format!("{view:?} {value}")
     };
     match view {
-        EventView::Invoke(invocation) => looks(view, invocation.input.to_value()),
-        EventView::End(completion) => looks(view, completion.output.to_value()),
-        EventView::Other(_) => looks(view, Value::Null),
+        EventView::Invoke(invocation) => describe(view, invocation.input.to_value()),
+        EventView::End(completion) => describe(view, completion.output.to_value()),
+        EventView::Other(_) => describe(view, Value::Null),
     }
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn events_round_trip() {
     for compression in [Compression::None, Compression::Deflate] {
-        let bytes = written(&events(), compression);
-        assert_eq!(read(&bytes), Ok((events(), false)));
+        let bytes = encode(&sample_events(), compression);
+        assert_eq!(read(&bytes), Ok((sample_events(), false)));
         // Views as well.
         let mut reader = Reader::new(Path::new("x.bin"), Cursor::new(bytes)).expect("a head");
-        for event in events() {
+        for event in sample_events() {
             let view = reader.next_view().expect("reads").expect("another one");
-            assert_eq!(looks(view), looks(EventView::from(&event)));
+            assert_eq!(describe_view(view), describe_view(EventView::from(&event)));
         }
         assert!(reader.next_view().expect("reads").is_none());
     }
@@ -123,7 +123,7 @@ fn what_was_written_is_read() {
 
 /// Values of many shapes reuse the same memory, and each is read as it was written.
 #[test]
-fn maps_of_all_forms_look_as_they_were_written() {
+fn map_views_match_written_maps() {
     let names = ["a", "b", "c", "key", "value", "x"];
     let text = "long".repeat(100);
     let values = |seed: u64| match seed % 5 {
@@ -147,11 +147,11 @@ fn maps_of_all_forms_look_as_they_were_written() {
         before >> 33
     };
     let events: Vec<Event> = (0..2_000).map(|index| invoke(index, 1, form(seed()))).collect();
-    let written = written(&events, Compression::None);
+    let written = encode(&events, Compression::None);
     let mut reader = Reader::new(Path::new("h"), Cursor::new(written)).expect("a head");
     for event in events {
         let read = reader.next_view().expect("reads").expect("another one");
-        assert_eq!(looks(read), looks(EventView::from(&event)));
+        assert_eq!(describe_view(read), describe_view(EventView::from(&event)));
         let (EventView::Invoke(read), Event::Invoke(invocation)) = (read, &event) else {
             panic!("invocations were written");
         };
@@ -162,22 +162,22 @@ fn maps_of_all_forms_look_as_they_were_written() {
 }
 
 #[test]
-fn many_blocks_are_read_each_by_itself() {
+fn blocks_decode_independently() {
     let many: Vec<Event> = (0..20_000)
         .map(|n| invoke(n, 1, Value::map([("key", format!("k{}", n % 300).into())])))
         .collect();
     for compression in [Compression::None, Compression::Deflate] {
-        let bytes = written(&many, compression);
+        let bytes = encode(&many, compression);
         assert!(bytes.len() < 20 * many.len(), "{} bytes", bytes.len());
         assert_eq!(read(&bytes), Ok((many.clone(), false)));
     }
 }
 
 #[test]
-fn a_torn_tail_is_reported_and_the_rest_is_read() {
+fn torn_tail_is_reported_after_intact_events() {
     let mut writer = Writer::new(Vec::new(), Compression::None).expect("a vector takes everything");
     let mut whole = Vec::new();
-    for event in events() {
+    for event in sample_events() {
         writer.write(&event).expect("a vector takes everything");
         writer.flush().expect("a vector takes everything");
         whole.push(writer.out.len());
@@ -187,16 +187,16 @@ fn a_torn_tail_is_reported_and_the_rest_is_read() {
         let readable = whole.iter().filter(|end| **end <= cut).count();
         assert_eq!(
             read(&bytes[..cut]),
-            Ok((events()[..readable].to_vec(), true)),
+            Ok((sample_events()[..readable].to_vec(), true)),
             "cut at {cut}"
         );
     }
 }
 
 #[test]
-fn whatever_bit_is_changed_is_noticed() {
+fn detects_every_bit_flip() {
     for compression in [Compression::None, Compression::Deflate] {
-        let bytes = written(&events(), compression);
+        let bytes = encode(&sample_events(), compression);
         for index in 0..bytes.len() {
             for bit in 0..8 {
                 let mut changed = bytes.clone();
@@ -209,7 +209,7 @@ fn whatever_bit_is_changed_is_noticed() {
 }
 
 #[test]
-fn other_files_and_versions_are_refused_by_name() {
+fn rejects_wrong_magic_and_version() {
     let error = read(b"hello").expect_err("no history");
     assert_eq!(error, "x.bin: byte 0: not a Tribunal binary history");
     let mut head = MAGIC.to_vec();
@@ -217,15 +217,15 @@ fn other_files_and_versions_are_refused_by_name() {
     head.extend_from_slice(&crc32c::crc32c(&head).to_le_bytes());
     let error = read(&head).expect_err("an unknown version");
     assert!(error.contains("binary history version 9"), "{error}");
-    let mut more = written(&events(), Compression::None);
+    let mut more = encode(&sample_events(), Compression::None);
     more.push(0);
     let error = read(&more).expect_err("something behind the end");
     assert!(error.contains("unexpected data after the end"), "{error}");
 }
 
 /// A file with one block of this content and valid checksums.
-fn block_of(content: &[u8]) -> Vec<u8> {
-    let mut bytes = written(&[], Compression::None);
+fn file_with_block(content: &[u8]) -> Vec<u8> {
+    let mut bytes = encode(&[], Compression::None);
     bytes.truncate(HEAD_BYTES);
     let mut head = vec![block::PLAIN];
     for number in [content.len() as u32, content.len() as u32, crc32c::crc32c(content)] {
@@ -240,40 +240,42 @@ fn block_of(content: &[u8]) -> Vec<u8> {
 /// The beginning of an invocation, up to its input.
 const INVOCATION: [u8; 8] = [kind::INVOKE, 0, 0, 0, 0, 0, 1, b'f'];
 
-fn hostile(input: &[u8]) -> String {
+fn error_for_malformed_input(input: &[u8]) -> String {
     let content = [&INVOCATION, input].concat();
-    read(&block_of(&content)).expect_err("a hostile block")
+    read(&file_with_block(&content)).expect_err("a hostile block")
 }
 
 #[test]
-fn hostile_blocks_are_refused_within_bounds() {
+fn rejects_malformed_blocks_within_limits() {
     let well = [&INVOCATION[..], &[tag::NULL]].concat();
-    assert_eq!(read(&block_of(&well)).map(|(events, _)| events.len()), Ok(1));
+    assert_eq!(read(&file_with_block(&well)).map(|(events, _)| events.len()), Ok(1));
 
     let deep = [tag::LIST, 1].repeat(1_000_000);
-    assert!(hostile(&deep).contains("nesting limit"));
+    assert!(error_for_malformed_input(&deep).contains("nesting limit"));
     let deep = [tag::MAP, 1, 0, 1, b'a'].repeat(1_000_000);
-    assert!(hostile(&deep).contains("nesting limit"));
+    assert!(error_for_malformed_input(&deep).contains("nesting limit"));
     let mut many = vec![tag::LIST, 0xff, 0xff, 0xff, 0xff, 0x0f];
-    assert!(hostile(&many).contains("exceeds the remaining data"));
+    assert!(error_for_malformed_input(&many).contains("exceeds the remaining data"));
     many = vec![tag::LIST, 0x80, 0x80, 0x80, 0x01];
     many.resize(3_000_000, tag::NULL);
-    assert!(hostile(&many).contains("too many values"));
+    assert!(error_for_malformed_input(&many).contains("too many values"));
     // One string of 255 bytes, and many references to it.
     let mut long = vec![tag::LIST, 0x80, 0x80, 0x08, tag::TEXT, 0, 0xff, 0x01];
     long.resize(long.len() + 255, b'x');
     for _ in 1..1 << 17 {
         long.extend_from_slice(&[tag::TEXT, 2]);
     }
-    assert!(hostile(&long).contains("exceed the size limit"));
-    assert!(hostile(&[tag::TEXT, 7]).contains("a string that the block has not defined"));
-    assert!(hostile(&[tag::TEXT, 0, 1, 0xff]).contains("UTF-8"));
-    assert!(hostile(&[tag::MAP, 2, 0, 1, b'b', 0, 0, 1, b'a', 0]).contains("sorted, unique map keys"));
-    assert!(hostile(&[9]).contains("the start of a value"));
+    assert!(error_for_malformed_input(&long).contains("exceed the size limit"));
+    assert!(error_for_malformed_input(&[tag::TEXT, 7]).contains("a string that the block has not defined"));
+    assert!(error_for_malformed_input(&[tag::TEXT, 0, 1, 0xff]).contains("UTF-8"));
+    assert!(
+        error_for_malformed_input(&[tag::MAP, 2, 0, 1, b'b', 0, 0, 1, b'a', 0]).contains("sorted, unique map keys")
+    );
+    assert!(error_for_malformed_input(&[9]).contains("the start of a value"));
 
     let json = br#"{"type":"phase","seq":0,"time_ns":0,"phase":"nosuch"}"#;
     let content = [&[kind::OTHER, json.len() as u8], &json[..]].concat();
-    let error = read(&block_of(&content)).expect_err("no event");
+    let error = read(&file_with_block(&content)).expect_err("no event");
     assert!(
         error.contains("not an event") && error.contains("block at byte 16"),
         "{error}"
@@ -281,7 +283,7 @@ fn hostile_blocks_are_refused_within_bounds() {
 }
 
 #[test]
-fn what_no_reader_would_read_is_not_written() {
+fn writer_rejects_events_beyond_reader_limits() {
     let mut deep = Value::Null;
     for _ in 0..=DEPTH_MAX {
         deep = Value::List(vec![deep]);

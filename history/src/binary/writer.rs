@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use flate2::write::DeflateEncoder;
 
-use super::bytes::{put_number, put_pair, put_signed};
+use super::bytes::{put_two_bytes, put_varint, put_zigzag};
 use super::{
     BLOCK_BYTES_MAX, DEPTH_MAX, EVENT_VALUES_MAX, MAGIC, NAMED_MEMBERS_MAX, NAMED_TEXT_BYTES_MAX, VERSION, block,
     cause_number, has, kind, tag,
@@ -85,15 +85,15 @@ impl<W: Write> Writer<W> {
             self.end_block()?;
         }
         let begin = self.block.len();
-        let mut put = self.put(event);
+        let mut put = self.put_event(event);
         if put.is_err() || self.block.len() > BLOCK_BYTES_MAX {
             // References to strings of this event must not remain. It may still fit into a block of its own.
             self.block.truncate(begin);
             self.end_block()?;
             self.begin_block();
-            put = put.and_then(|()| self.put(event));
+            put = put.and_then(|()| self.put_event(event));
             if put.is_ok() && self.block.len() > BLOCK_BYTES_MAX {
-                put = refused(format!("an event is larger than {BLOCK_BYTES_MAX} bytes"));
+                put = unreadable_event_error(format!("an event is larger than {BLOCK_BYTES_MAX} bytes"));
             }
             if put.is_err() {
                 self.begin_block();
@@ -113,7 +113,7 @@ impl<W: Write> Writer<W> {
     pub fn finish(mut self) -> io::Result<W> {
         self.end_block()?;
         let mut count = Vec::new();
-        put_number(&mut count, self.events);
+        put_varint(&mut count, self.events);
         write_block(&mut self.out, block::END, count.len(), &count)?;
         self.out.flush()?;
         Ok(self.out)
@@ -151,7 +151,7 @@ impl<W: Write> Writer<W> {
         self.revision = 0;
     }
 
-    fn put(&mut self, event: &Event) -> io::Result<()> {
+    fn put_event(&mut self, event: &Event) -> io::Result<()> {
         self.left = RemainingCapacity::ALL;
         match event {
             Event::Invoke(invocation) => self.put_invocation(invocation),
@@ -161,7 +161,7 @@ impl<W: Write> Writer<W> {
             Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) | Event::Phase(_) => {
                 let json = serde_json::to_vec(event)?;
                 self.block.push(kind::OTHER);
-                put_number(&mut self.block, json.len() as u64);
+                put_varint(&mut self.block, json.len() as u64);
                 self.block.extend_from_slice(&json);
                 self.seq = event.seq().0;
                 self.time_ns = event.time_ns();
@@ -178,8 +178,8 @@ impl<W: Write> Writer<W> {
     fn put_invocation_head(&mut self, invocation: &Invocation) -> io::Result<()> {
         self.block.push(kind::INVOKE);
         self.put_seq_and_time(invocation.seq.0, invocation.time_ns);
-        put_number(&mut self.block, u64::from(invocation.process.0));
-        put_number(&mut self.block, u64::from(invocation.node.0));
+        put_varint(&mut self.block, u64::from(invocation.process.0));
+        put_varint(&mut self.block, u64::from(invocation.node.0));
         self.put_text(&invocation.function)
     }
 
@@ -193,22 +193,22 @@ impl<W: Write> Writer<W> {
                 | flag(completion.cause.is_some(), has::CAUSE),
         );
         self.put_seq_and_time(completion.seq.0, completion.time_ns);
-        put_number(&mut self.block, u64::from(completion.process.0));
+        put_varint(&mut self.block, u64::from(completion.process.0));
         if !completion.output.is_null() {
             self.put_value(&completion.output, 0)?;
         }
         if let Some(revision) = completion.revision {
-            put_signed(&mut self.block, revision.0.wrapping_sub(self.revision));
+            put_zigzag(&mut self.block, revision.0.wrapping_sub(self.revision));
             self.revision = revision.0;
         }
         if let Some(term) = completion.term {
-            put_number(&mut self.block, term.0);
+            put_varint(&mut self.block, term.0);
         }
         if let Some(member) = completion.member {
             match self.members.iter().position(|known| *known == member.0) {
-                Some(index) => put_number(&mut self.block, index as u64 + 1),
+                Some(index) => put_varint(&mut self.block, index as u64 + 1),
                 None => {
-                    put_number(&mut self.block, 0);
+                    put_varint(&mut self.block, 0);
                     self.block.extend_from_slice(&member.0.to_le_bytes());
                     if self.members.len() < NAMED_MEMBERS_MAX {
                         self.members.push(member.0);
@@ -225,8 +225,8 @@ impl<W: Write> Writer<W> {
 
     /// Appends sequence number and time as differences to the previous event.
     fn put_seq_and_time(&mut self, seq: u64, time_ns: u64) {
-        put_signed(&mut self.block, seq.wrapping_sub(self.seq) as i64);
-        put_signed(&mut self.block, time_ns.wrapping_sub(self.time_ns) as i64);
+        put_zigzag(&mut self.block, seq.wrapping_sub(self.seq) as i64);
+        put_zigzag(&mut self.block, time_ns.wrapping_sub(self.time_ns) as i64);
         self.seq = seq;
         self.time_ns = time_ns;
     }
@@ -234,14 +234,14 @@ impl<W: Write> Writer<W> {
     fn put_text(&mut self, text: &str) -> io::Result<()> {
         match self.left.text_bytes.checked_sub(text.len()) {
             Some(left) => self.left.text_bytes = left,
-            None => return refused(format!("the strings of an event exceed {LINE_BYTES_MAX} bytes")),
+            None => return unreadable_event_error(format!("the strings of an event exceed {LINE_BYTES_MAX} bytes")),
         }
         if let Some(number) = self.texts.get(text) {
-            put_number(&mut self.block, *number);
+            put_varint(&mut self.block, *number);
             return Ok(());
         }
-        put_number(&mut self.block, 0);
-        put_number(&mut self.block, text.len() as u64);
+        put_varint(&mut self.block, 0);
+        put_varint(&mut self.block, text.len() as u64);
         self.block.extend_from_slice(text.as_bytes());
         if text.len() <= NAMED_TEXT_BYTES_MAX {
             let number = self.texts.len() as u64 + 1;
@@ -252,11 +252,11 @@ impl<W: Write> Writer<W> {
 
     fn put_value(&mut self, value: &Value, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
-            return refused(format!("a value is nested more than {DEPTH_MAX} levels deep"));
+            return unreadable_event_error(format!("a value is nested more than {DEPTH_MAX} levels deep"));
         }
         match self.left.values.checked_sub(1) {
             Some(left) => self.left.values = left,
-            None => return refused(format!("an event has more than {EVENT_VALUES_MAX} values")),
+            None => return unreadable_event_error(format!("an event has more than {EVENT_VALUES_MAX} values")),
         }
         match value {
             Value::Null => self.block.push(tag::NULL),
@@ -264,7 +264,7 @@ impl<W: Write> Writer<W> {
             Value::Bool(true) => self.block.push(tag::TRUE),
             Value::Int(number) => {
                 self.block.push(tag::INT);
-                put_signed(&mut self.block, *number);
+                put_zigzag(&mut self.block, *number);
             }
             Value::Text(text) => {
                 self.block.push(tag::TEXT);
@@ -277,14 +277,14 @@ impl<W: Write> Writer<W> {
             Value::List(list) | Value::Set(list) => {
                 let is_set = matches!(value, Value::Set(_));
                 self.block.push(if is_set { tag::SET } else { tag::LIST });
-                put_number(&mut self.block, list.len() as u64);
+                put_varint(&mut self.block, list.len() as u64);
                 for value in list {
                     self.put_value(value, depth + 1)?;
                 }
             }
             Value::Map(map) => {
                 self.block.push(tag::MAP);
-                put_number(&mut self.block, map.len() as u64);
+                put_varint(&mut self.block, map.len() as u64);
                 for (name, value) in map.iter() {
                     self.put_text(name)?;
                     self.put_value(value, depth + 1)?;
@@ -313,15 +313,15 @@ impl Writer<Vec<u8>> {
         match event {
             Event::Invoke(invocation) => {
                 self.put_invocation_head(invocation)?;
-                put_pair(&mut self.block, [tag::MAP, 1]);
+                put_two_bytes(&mut self.block, [tag::MAP, 1]);
                 self.put_text("value")?;
             }
             Event::Ok(completion) => {
                 self.block.push(kind::OK | has::OUTPUT);
                 self.put_seq_and_time(completion.seq.0, completion.time_ns);
-                put_number(&mut self.block, u64::from(completion.process.0));
+                put_varint(&mut self.block, u64::from(completion.process.0));
             }
-            _ => return refused("only invocations and successful completions have a value".to_owned()),
+            _ => return unreadable_event_error("only invocations and successful completions have a value".to_owned()),
         }
         self.events += 1;
         put_value(&mut ValueWriter(self))
@@ -332,10 +332,10 @@ impl ValueWriter<'_> {
     #[inline]
     pub fn int(&mut self, number: i64) {
         match number {
-            0..0x40 => put_pair(&mut self.0.block, [tag::INT, (number as u8) << 1]),
+            0..0x40 => put_two_bytes(&mut self.0.block, [tag::INT, (number as u8) << 1]),
             _ => {
                 self.0.block.push(tag::INT);
-                put_signed(&mut self.0.block, number);
+                put_zigzag(&mut self.0.block, number);
             }
         }
     }
@@ -348,7 +348,7 @@ impl ValueWriter<'_> {
     #[inline]
     pub fn list(&mut self, length: u64) {
         self.0.block.push(tag::LIST);
-        put_number(&mut self.0.block, length);
+        put_varint(&mut self.0.block, length);
     }
 
     /// Writes a [`Value::Literal`] or a [`Value::Text`].
@@ -363,7 +363,7 @@ impl ValueWriter<'_> {
 }
 
 /// Returns the error for an event that no reader accepts.
-fn refused(what: String) -> io::Result<()> {
+fn unreadable_event_error(what: String) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, what))
 }
 

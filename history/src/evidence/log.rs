@@ -12,14 +12,14 @@ const POINTS_MAX: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     /// Runs of entries of one term, in order. Entries between two runs are not known.
-    runs: Vec<Run>,
+    runs: Vec<TermRun>,
     points: VecDeque<Position>,
     last: Option<LogIndex>,
     purged: Option<LogIndex>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct TermRun {
     from: LogIndex,
     to: LogIndex,
     term: Term,
@@ -65,7 +65,7 @@ impl Log {
         self.cut(from.0.checked_sub(1).map(LogIndex));
         match self.runs.last_mut() {
             Some(run) if run.term == end.term && run.to.0 + 1 == from.0 => run.to = end.index,
-            _ => self.runs.push(Run {
+            _ => self.runs.push(TermRun {
                 from,
                 to: end.index,
                 term: end.term,
@@ -120,7 +120,7 @@ impl Log {
 mod tests {
     use super::*;
 
-    fn at(index: u64, term: u64) -> Position {
+    fn log_position(index: u64, term: u64) -> Position {
         Position {
             index: LogIndex(index),
             term: Term(term),
@@ -129,22 +129,22 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_known_and_gaps_are_not() {
+    fn term_is_unknown_in_log_gaps() {
         let mut log = Log::default();
-        log.extend(LogIndex(0), at(4, 1));
-        log.extend(LogIndex(5), at(7, 2));
+        log.extend(LogIndex(0), log_position(4, 1));
+        log.extend(LogIndex(5), log_position(7, 2));
         assert_eq!(log.term(LogIndex(4)), Some(Term(1)));
         assert_eq!(log.term(LogIndex(5)), Some(Term(2)));
         assert_eq!(log.chain(LogIndex(7)), Some(Chain(702)));
         assert_eq!(log.chain(LogIndex(6)), None);
         log.cut(Some(LogIndex(5)));
         assert_eq!((log.last(), log.term(LogIndex(6))), (Some(LogIndex(5)), None));
-        log.recover(Some(at(9, 3)));
+        log.recover(Some(log_position(9, 3)));
         assert_eq!((log.last(), log.term(LogIndex(8))), (Some(LogIndex(9)), None));
         assert_eq!(log.term(LogIndex(9)), Some(Term(3)));
-        log.purge(at(5, 2));
+        log.purge(log_position(5, 2));
         assert_eq!((log.term(LogIndex(5)), log.term(LogIndex(9))), (None, Some(Term(3))));
-        log.purge(at(20, 4));
+        log.purge(log_position(20, 4));
         assert_eq!(
             (log.last(), log.chain(LogIndex(20))),
             (Some(LogIndex(20)), Some(Chain(2004)))

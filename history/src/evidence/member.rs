@@ -117,7 +117,7 @@ impl Member {
             }
             Evidence::Configured {
                 index, configuration, ..
-            } => self.configure(*index, configuration),
+            } => self.record_configuration(*index, configuration),
             Evidence::Snapshot {
                 last,
                 configured,
@@ -131,7 +131,7 @@ impl Member {
                     self.snapshot = Some(*last);
                 }
                 if let Some(index) = configured {
-                    self.configure(*index, configuration);
+                    self.record_configuration(*index, configuration);
                 }
                 if *origin != SnapshotOrigin::Built {
                     self.applied = Some(last.index);
@@ -149,7 +149,7 @@ impl Member {
         }
     }
 
-    fn configure(&mut self, index: LogIndex, configuration: &Configuration) {
+    fn record_configuration(&mut self, index: LogIndex, configuration: &Configuration) {
         let at = self.configurations.partition_point(|(known, _)| *known < index);
         match self.configurations.get_mut(at) {
             Some((known, before)) if *known == index => before.clone_from(configuration),

@@ -19,7 +19,7 @@ use std::io::{self, Write};
 use crate::event::{Ending, Event, Phase};
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::import::edn::quoted;
-use crate::import::reading::{LOG_FUNCTIONS, named};
+use crate::import::reading::{LOG_FUNCTIONS, name_to_value};
 use crate::operation::{Operation, PairError, SESSION_FIELD, pair};
 use crate::text::{grouped, plural};
 use crate::time::is_time;
@@ -76,12 +76,12 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         )));
     }
     let keys = match key {
-        _ if is_log => KeyForm::Field,
-        Some(_) => KeyForm::Omitted,
-        None => KeyForm::Tuple,
+        _ if is_log => KeyPlacement::Field,
+        Some(_) => KeyPlacement::Omitted,
+        None => KeyPlacement::Tuple,
     };
 
-    let recorded = as_recorded(events);
+    let recorded = invocation_processes(events);
     // Both events of each operation, in the order of the run.
     let mut rows: BTreeMap<u64, (&Operation, bool)> = BTreeMap::new();
     for operation in &operations {
@@ -91,7 +91,7 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
         }
     }
     for (index, (operation, is_end)) in rows.into_values().enumerate() {
-        row(index, (operation, recorded[&operation.invoked]), is_end, keys, out)?;
+        format_row(index, (operation, recorded[&operation.invoked]), is_end, keys, out)?;
     }
     Ok(operations.len())
 }
@@ -99,7 +99,7 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
 /// Returns the process of each invocation, which has one operation at a time, and true if it is marked as a final read.
 ///
 /// The final phase of a run is no such mark. Jepsen's mark also says that the object is only eventually consistent.
-fn as_recorded(events: &[Event]) -> BTreeMap<Seq, (ProcessId, bool)> {
+fn invocation_processes(events: &[Event]) -> BTreeMap<Seq, (ProcessId, bool)> {
     let is_run = events.iter().any(|event| match event {
         Event::Phase(event) => event.phase == Phase::Heal,
         Event::Invoke(invocation) => invocation.node != NodeId::UNKNOWN,
@@ -122,7 +122,7 @@ fn as_recorded(events: &[Event]) -> BTreeMap<Seq, (ProcessId, bool)> {
 
 /// The place of an operation's key in its rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum KeyForm {
+enum KeyPlacement {
     Omitted,
     Tuple,
     Field,
@@ -133,55 +133,58 @@ fn key_of(operation: &Operation) -> Option<&Value> {
 }
 
 /// Returns the actual value in the response of a compare-and-set whose condition did not hold.
-fn found(operation: &Operation) -> Option<&Value> {
+fn failed_cas_actual_value(operation: &Operation) -> Option<&Value> {
     let is_read = operation.function == "cas"
         && operation.ending == Ending::Ok
         && operation.output.get("swapped").and_then(Value::as_bool) == Some(false);
     operation.output.get("actual").filter(|_| is_read)
 }
 
-fn row(
+fn format_row(
     index: usize,
     (operation, (process, is_final)): (&Operation, (ProcessId, bool)),
     is_end: bool,
-    keys: KeyForm,
+    keys: KeyPlacement,
     out: &mut impl Write,
 ) -> io::Result<()> {
     let did_not_hold =
         operation.function == "cas" && operation.output.get("swapped").and_then(Value::as_bool) == Some(false);
     let kind = match (is_end, operation.ending) {
         (false, _) => "invoke",
-        (true, Ending::Ok) if did_not_hold && found(operation).is_none() => "fail",
+        (true, Ending::Ok) if did_not_hold && failed_cas_actual_value(operation).is_none() => "fail",
         (true, Ending::Ok) => "ok",
         (true, Ending::Fail) => "fail",
         (true, Ending::Info) => "info",
     };
-    let (function, value) = match found(operation) {
+    let (function, value) = match failed_cas_actual_value(operation) {
         Some(actual) => ("read", if is_end { actual.clone() } else { Value::Null }),
-        None => (operation.function.as_str(), with_keywords(value(operation, is_end))),
+        None => (
+            operation.function.as_str(),
+            with_keyword_steps(row_value(operation, is_end)),
+        ),
     };
     let mut text = format!(
         "{{:index {index}, :type :{kind}, :process {process}, :f {}, :value ",
-        name(function)
+        format_function(function)
     );
-    match key_of(operation).filter(|_| keys == KeyForm::Tuple) {
+    match key_of(operation).filter(|_| keys == KeyPlacement::Tuple) {
         Some(key) => {
             text.push('[');
             match key.as_text() {
-                Some(name) => text.push_str(&named(name).to_string()),
-                None => put(key, &mut text),
+                Some(name) => text.push_str(&name_to_value(name).to_string()),
+                None => write_value(key, &mut text),
             }
             text.push(' ');
-            put(&value, &mut text);
+            write_value(&value, &mut text);
             text.push(']');
         }
-        None => put(&value, &mut text),
+        None => write_value(&value, &mut text),
     }
     if let Some(key) = key_of(operation)
         .and_then(Value::as_text)
-        .filter(|_| keys == KeyForm::Field)
+        .filter(|_| keys == KeyPlacement::Field)
     {
-        text.push_str(&format!(", :key {}", named(key)));
+        text.push_str(&format!(", :key {}", name_to_value(key)));
     }
     if is_final {
         text.push_str(", :final? true");
@@ -209,7 +212,7 @@ fn row(
 }
 
 /// Returns the `:value` of an invocation or a completion: the arguments or the result.
-fn value(operation: &Operation, is_end: bool) -> Value {
+fn row_value(operation: &Operation, is_end: bool) -> Value {
     let input = &operation.input;
     if operation.function == "cas" {
         let field = |name: &str| input.get(name).cloned().unwrap_or_default();
@@ -233,7 +236,7 @@ fn value(operation: &Operation, is_end: bool) -> Value {
     };
     if is_end && operation.ending == Ending::Ok && !operation.output.is_null() {
         operation.output.clone()
-    } else if is_end && operation.ending == Ending::Ok && reads(&operation.function) {
+    } else if is_end && operation.ending == Ending::Ok && is_read_function(&operation.function) {
         Value::Null
     } else {
         carried
@@ -241,55 +244,55 @@ fn value(operation: &Operation, is_end: bool) -> Value {
 }
 
 /// Returns true for functions whose value is their result, even if that is null.
-fn reads(function: &str) -> bool {
+fn is_read_function(function: &str) -> bool {
     matches!(function, "read" | "get" | "dequeue" | "generate")
 }
 
 /// Formats a function as a keyword, or as a string if it cannot be one.
-fn name(function: &str) -> String {
-    if is_name(function) {
+fn format_function(function: &str) -> String {
+    if is_valid_keyword(function) {
         return format!(":{function}");
     }
     quoted(function)
 }
 
-fn put(value: &Value, out: &mut String) {
+fn write_value(value: &Value, out: &mut String) {
     match value {
         Value::Null => out.push_str("nil"),
         Value::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
         Value::Int(number) => out.push_str(&number.to_string()),
         Value::Text(text) => out.push_str(&quoted(text)),
         Value::Literal(text) => out.push_str(text),
-        Value::List(list) => put_all(["[", "]"], list, out),
-        Value::Set(set) => put_all(["#{", "}"], set, out),
+        Value::List(list) => write_collection(["[", "]"], list, out),
+        Value::Set(set) => write_collection(["#{", "}"], set, out),
         Value::Map(map) => {
             out.push('{');
             for (place, (name, value)) in map.iter().enumerate() {
                 if place > 0 {
                     out.push_str(", ");
                 }
-                out.push_str(&named(name).to_string());
+                out.push_str(&name_to_value(name).to_string());
                 out.push(' ');
-                put(value, out);
+                write_value(value, out);
             }
             out.push('}');
         }
     }
 }
 
-fn put_all([open, close]: [&str; 2], values: &[Value], out: &mut String) {
+fn write_collection([open, close]: [&str; 2], values: &[Value], out: &mut String) {
     out.push_str(open);
     for (index, value) in values.iter().enumerate() {
         if index > 0 {
             out.push(' ');
         }
-        put(value, out);
+        write_value(value, out);
     }
     out.push_str(close);
 }
 
 /// Returns the steps of a transaction with keywords as names, as Elle expects them; any other value unchanged.
-fn with_keywords(value: Value) -> Value {
+fn with_keyword_steps(value: Value) -> Value {
     let is_step = |value: &Value| match value {
         Value::List(step) => step.len() == 3 && matches!(step[0].as_name(), Some("append" | "r" | "w")),
         _ => false,
@@ -312,7 +315,7 @@ fn with_keywords(value: Value) -> Value {
 }
 
 /// Returns true if a text can be the name of a keyword.
-fn is_name(text: &str) -> bool {
+fn is_valid_keyword(text: &str) -> bool {
     let is_part = |char: char| char.is_ascii_alphanumeric() || "-_.?!*+<>=/".contains(char);
     text.starts_with(|char: char| char.is_ascii_alphabetic())
         && text.chars().all(is_part)
@@ -325,7 +328,7 @@ mod tests {
     use super::*;
     use crate::import;
 
-    fn lines(jsonl: &str, key: Option<&str>) -> Result<String, String> {
+    fn export_to_edn(jsonl: &str, key: Option<&str>) -> Result<String, String> {
         let events: Vec<Event> = jsonl
             .lines()
             .map(|line| serde_json::from_str(line).expect("an event"))
@@ -347,7 +350,7 @@ mod tests {
     #[test]
     fn operations_with_keys_become_tuples() {
         assert_eq!(
-            lines(KEYED, None).expect("writes"),
+            export_to_edn(KEYED, None).expect("writes"),
             r#"{:index 0, :type :invoke, :process 0, :f :write, :value ["k" 3], :time 7, :node "n1"}
 {:index 1, :type :invoke, :process 1, :f :read, :value ["k" nil], :time 8, :node "n2"}
 {:index 2, :type :invoke, :process 2, :f :cas, :value ["q" [nil "a\"b"]], :time 8, :node "n2"}
@@ -361,20 +364,23 @@ mod tests {
     }
 
     #[test]
-    fn one_key_is_written_without_it() {
+    fn single_key_export_omits_key() {
         assert_eq!(
-            lines(KEYED, Some("k")).expect("writes"),
+            export_to_edn(KEYED, Some("k")).expect("writes"),
             r#"{:index 0, :type :invoke, :process 0, :f :write, :value 3, :time 7, :node "n1"}
 {:index 1, :type :invoke, :process 1, :f :read, :value nil, :time 8, :node "n2"}
 {:index 2, :type :ok, :process 0, :f :write, :value 3, :time 9, :node "n1"}
 {:index 3, :type :ok, :process 1, :f :read, :value 3, :time 9, :node "n2"}
 "#
         );
-        assert_eq!(lines(KEYED, Some("z")), Err("no operation uses key \"z\"".to_owned()));
+        assert_eq!(
+            export_to_edn(KEYED, Some("z")),
+            Err("no operation uses key \"z\"".to_owned())
+        );
     }
 
     #[test]
-    fn what_is_written_is_imported_as_it_was() {
+    fn export_round_trips_through_import() {
         let text = "{:process 0, :type :invoke, :f :txn, :value [[:append :x 1] [:r \"y\" nil]]}
             {:process 1, :type :invoke, :f :cas, :value [1 2]}
             {:process 0, :type :ok, :f :txn, :value [[:append :x 1] [:r \"y\" [3 4]]]}

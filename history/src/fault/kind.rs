@@ -548,7 +548,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_a_name_that_reads_back() {
+    fn fault_kind_names_round_trip() {
         for kind in FaultKind::ALL {
             assert_eq!(kind.name().parse(), Ok(kind));
             assert_eq!(kind.stored_name().parse(), Ok(kind));

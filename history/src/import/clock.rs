@@ -24,13 +24,13 @@ pub(super) enum Clock {
 
 /// A point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Moment {
+pub(super) struct RecordedTime {
     /// Nanoseconds, or the number as written if its unit is unknown.
     pub ns: i64,
     pub clock: Clock,
 }
 
-impl Moment {
+impl RecordedTime {
     /// Returns true if this end time is a placeholder, because the operation never returned.
     pub fn is_unset_end(self, start: Self) -> bool {
         let is_never = self.ns >= NEVER && !matches!(self.clock, Clock::Decimal(1..));
@@ -41,7 +41,7 @@ impl Moment {
     pub fn scale(self) -> Option<u8> {
         match self.clock {
             Clock::Bare | Clock::Decimal(0) if self.ns >= NEVER => None,
-            Clock::Bare => Some(scale_of(self.ns as f64)),
+            Clock::Bare => Some(nanosecond_exponent(self.ns as f64)),
             Clock::Decimal(scale) => Some(scale),
             Clock::WithUnit => None,
         }
@@ -65,10 +65,10 @@ impl Moment {
         let number = |text: &str| {
             let number: f64 = text.parse().ok().filter(|number: &f64| number.is_finite())?;
             Some(match unit_ns {
-                Some(unit_ns) => known(product(text, number, unit_ns)),
+                Some(unit_ns) => known(multiply_decimal(text, number, unit_ns)),
                 None => Self {
-                    ns: product(text, number, 10_i64.pow(scale_of(number).into())),
-                    clock: Clock::Decimal(scale_of(number)),
+                    ns: multiply_decimal(text, number, 10_i64.pow(nanosecond_exponent(number).into())),
+                    clock: Clock::Decimal(nanosecond_exponent(number)),
                 },
             })
         };
@@ -84,7 +84,7 @@ impl Moment {
             Edn::Other(text) => number(text),
             Edn::Text(text) => match text.trim().parse() {
                 Ok(whole) => Self::of(&Edn::Int(whole), unit_ns),
-                Err(_) => number(text.trim()).or_else(|| date(text.trim()).map(known)),
+                Err(_) => number(text.trim()).or_else(|| parse_date_ns(text.trim()).map(known)),
             },
             _ => None,
         }
@@ -93,8 +93,13 @@ impl Moment {
 
 /// Reads the time of the member `name`. Text that is not a time is an error, since the order of the rows may depend on
 /// it.
-pub(super) fn time(at: Position, name: &str, value: &Edn, unit_ns: Option<i64>) -> Result<Option<Moment>, RowError> {
-    match (Moment::of(value, unit_ns), value) {
+pub(super) fn parse_time_field(
+    at: Position,
+    name: &str,
+    value: &Edn,
+    unit_ns: Option<i64>,
+) -> Result<Option<RecordedTime>, RowError> {
+    match (RecordedTime::of(value, unit_ns), value) {
         (None, Edn::Text(text)) => row_error(
             at,
             format!("expected nanoseconds or a date such as 2024-05-01T10:00:00Z as :{name}, found {text:?}"),
@@ -110,14 +115,14 @@ pub(super) fn is_zero_date(value: &Edn) -> bool {
 
 /// Returns the power of ten that converts a number to nanoseconds. Fewer than 9 billion seconds have passed since 1970,
 /// so a larger number counts milliseconds, and so on.
-fn scale_of(number: f64) -> u8 {
+fn nanosecond_exponent(number: f64) -> u8 {
     let fits = |scale: &u8| number.abs() * 10_f64.powi((*scale).into()) < 9e18;
     [9, 6, 3].into_iter().find(fits).unwrap_or(0)
 }
 
 /// Multiplies the `number` that was parsed from `text`. Its whole and fractional parts are read separately, since
 /// together they have more digits than a floating-point number.
-fn product(text: &str, number: f64, unit_ns: i64) -> i64 {
+fn multiply_decimal(text: &str, number: f64, unit_ns: i64) -> i64 {
     let exact_parts = || {
         let point = text.find('.').filter(|_| !text.contains(['e', 'E']))?;
         let fraction: f64 = text[point..].parse().ok()?;
@@ -131,7 +136,7 @@ fn product(text: &str, number: f64, unit_ns: i64) -> i64 {
 }
 
 /// Returns the nanoseconds of a date such as `2024-05-01T10:00:00.5Z`; without a zone it is in UTC.
-fn date(text: &str) -> Option<i64> {
+fn parse_date_ns(text: &str) -> Option<i64> {
     let in_utc =
         || -> Result<Timestamp, jiff::Error> { Ok(text.parse::<DateTime>()?.to_zoned(TimeZone::UTC)?.timestamp()) };
     let date = text.parse::<Timestamp>().or_else(|_| in_utc()).ok()?;
@@ -143,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_read_in_the_unit_that_it_says() {
+    fn parses_time_in_stated_unit() {
         let text = |text: &str| Edn::Text(text.to_owned());
         let decimal = |text: &str| Edn::Other(text.to_owned());
         for (value, unit_ns, expected) in [
@@ -168,7 +173,7 @@ mod tests {
             (text("inf"), None, None),
             (Edn::Nil, None, None),
         ] {
-            let found = Moment::of(&value, unit_ns).map(|moment| (moment.ns, moment.clock));
+            let found = RecordedTime::of(&value, unit_ns).map(|moment| (moment.ns, moment.clock));
             assert_eq!(found, expected, "{value}");
         }
     }

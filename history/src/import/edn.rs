@@ -15,9 +15,9 @@ use std::io::{self, BufRead};
 
 use serde::{Deserialize, Serialize};
 
-use super::text::not_utf8;
+use super::text::invalid_utf8_message;
 
-mod plain;
+mod fast_path;
 
 /// Deepest nesting accepted. Histories of real tests have fewer than ten levels.
 pub const DEPTH_MAX: usize = 128;
@@ -147,7 +147,7 @@ pub enum EdnError {
     },
 }
 
-fn syntax<T>(at: Position, what: impl Into<String>) -> Result<T, EdnError> {
+fn syntax_error<T>(at: Position, what: impl Into<String>) -> Result<T, EdnError> {
     Err(EdnError::Syntax { at, what: what.into() })
 }
 
@@ -166,7 +166,7 @@ pub struct Reader<R> {
     logged: Option<(usize, Position)>,
     /// The last line of the previous row.
     row_line: usize,
-    /// Scratch memory for [`plain::row`].
+    /// Scratch memory for [`fast_path::parse_row`].
     stack: Vec<Edn>,
 }
 
@@ -229,12 +229,12 @@ impl<R: BufRead> Reader<R> {
     pub fn next_row(&mut self) -> Result<Option<(Position, Edn)>, EdnError> {
         if !self.has_begun {
             self.has_begun = true;
-            self.enter()?;
+            self.enter_row_list()?;
         }
         self.skip_lines(self.around.is_none())?;
         let at = self.hash.unwrap_or(self.at);
         if self.hash.is_none()
-            && let Some((row, length)) = plain::row(self.source.fill_buf()?, self.is_json, &mut self.stack)
+            && let Some((row, length)) = fast_path::parse_row(self.source.fill_buf()?, self.is_json, &mut self.stack)
         {
             self.source.consume(length);
             self.at.column = at.column + length;
@@ -243,7 +243,7 @@ impl<R: BufRead> Reader<R> {
         }
         match (self.peek()?, self.around) {
             (None, None) => Ok(None),
-            (None, Some((close, opened))) => syntax(
+            (None, Some((close, opened))) => syntax_error(
                 at,
                 format!(
                     "unexpected end of file: expected {:?} to close the form opened at {opened}",
@@ -256,10 +256,10 @@ impl<R: BufRead> Reader<R> {
                 self.skip_lines(false)?;
                 match self.peek()? {
                     None => Ok(None),
-                    Some(_) => syntax(self.at, "expected the end of the file after the list of all rows"),
+                    Some(_) => syntax_error(self.at, "expected the end of the file after the list of all rows"),
                 }
             }
-            _ => match self.form()? {
+            _ => match self.read_form()? {
                 Some(row) => {
                     self.row_line = self.at.line;
                     Ok(Some((at, row)))
@@ -272,7 +272,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Offers each next row to `read`, which gets the buffered text from its start on, and returns the row's length if
     /// it consumed it. Stops at the first row that it does not consume. Such a row must be on one line.
-    pub(super) fn offer_rows(
+    pub(super) fn scan_buffered_rows(
         &mut self,
         mut read: impl FnMut(Position, &[u8], bool) -> Option<usize>,
     ) -> io::Result<()> {
@@ -309,10 +309,10 @@ impl<R: BufRead> Reader<R> {
 
     /// Reads a form; `None` if only discarded ones are left.
     pub fn next_form(&mut self) -> Result<Option<Edn>, EdnError> {
-        self.skip()?;
+        self.skip_whitespace()?;
         match self.peek()? {
             None => Ok(None),
-            Some(_) => self.form(),
+            Some(_) => self.read_form(),
         }
     }
 
@@ -332,14 +332,14 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Enters the vector or list around all rows, if there is one. A vector that begins with a process is a row itself.
-    fn enter(&mut self) -> Result<(), EdnError> {
+    fn enter_row_list(&mut self) -> Result<(), EdnError> {
         // Skip a byte order mark.
         if self.source.fill_buf()?.starts_with(b"\xef\xbb\xbf") {
             self.source.consume(3);
         }
         self.skip_lines(true)?;
         let at = self.at;
-        if self.hash.is_some() || is_row(self.source.fill_buf()?) {
+        if self.hash.is_some() || is_vector_row(self.source.fill_buf()?) {
             return Ok(());
         }
         let close = match self.peek()? {
@@ -353,25 +353,25 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads a form; `None` if the file, or the list of rows, ends after discarded forms.
-    fn form(&mut self) -> Result<Option<Edn>, EdnError> {
+    fn read_form(&mut self) -> Result<Option<Edn>, EdnError> {
         let mut open: Vec<OpenForm> = Vec::new();
         let mut values = 0usize;
         let begun = self.at;
         let mut discarded = false;
         loop {
             if let Some(at) = self.hash.take() {
-                if let Some(value) = self.dispatch(at, &mut open)? {
+                if let Some(value) = self.read_dispatch(at, &mut open)? {
                     return Ok(Some(value));
                 }
                 continue;
             }
-            self.skip()?;
+            self.skip_whitespace()?;
             let at = self.at;
             let Some(byte) = self.peek()? else {
                 return match open.last() {
                     None if discarded => Ok(None),
-                    None => syntax(at, "expected a value, found the end of the file"),
-                    Some(one) => syntax(
+                    None => syntax_error(at, "expected a value, found the end of the file"),
+                    Some(one) => syntax_error(
                         at,
                         format!("unexpected end of file in the form that starts at {}", one.at()),
                     ),
@@ -379,7 +379,7 @@ impl<R: BufRead> Reader<R> {
             };
             values += 1;
             if values > ROW_VALUES_MAX {
-                return syntax(
+                return syntax_error(
                     at,
                     format!("the form that starts at {begun} has more than {ROW_VALUES_MAX} values"),
                 );
@@ -388,7 +388,7 @@ impl<R: BufRead> Reader<R> {
                 return Ok(None);
             }
             if open.len() > DEPTH_MAX {
-                return syntax(at, format!("nested more than {DEPTH_MAX} levels deep"));
+                return syntax_error(at, format!("nested more than {DEPTH_MAX} levels deep"));
             }
             let value = match byte {
                 b'(' | b'[' => {
@@ -417,20 +417,20 @@ impl<R: BufRead> Reader<R> {
                 }
                 b')' | b']' | b'}' => {
                     self.next()?;
-                    close(&mut open, byte, at)?
+                    close_form(&mut open, byte, at)?
                 }
-                b'"' => Edn::Text(self.text()?),
+                b'"' => Edn::Text(self.read_string()?),
                 b'#' => {
                     self.next()?;
-                    match self.dispatch(at, &mut open)? {
+                    match self.read_dispatch(at, &mut open)? {
                         Some(value) => value,
                         None => continue,
                     }
                 }
-                b'\\' => Edn::Other(self.character()?),
-                _ => match self.token()?.as_str() {
+                b'\\' => Edn::Other(self.read_character()?),
+                _ => match self.read_token()?.as_str() {
                     "null" if self.is_json => Edn::Nil,
-                    token => number(token).map_or_else(|| atom(token, at), Ok)?,
+                    token => parse_number(token).map_or_else(|| parse_atom(token, at), Ok)?,
                 },
             };
             // Add the value to the innermost open form.
@@ -453,7 +453,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads what follows the `#` at `at`; `None` if it is not a complete value.
-    fn dispatch(&mut self, at: Position, open: &mut Vec<OpenForm>) -> Result<Option<Edn>, EdnError> {
+    fn read_dispatch(&mut self, at: Position, open: &mut Vec<OpenForm>) -> Result<Option<Edn>, EdnError> {
         match self.peek()? {
             Some(b'{') => {
                 self.next()?;
@@ -469,10 +469,10 @@ impl<R: BufRead> Reader<R> {
                 open.push(OpenForm::Discard { at });
                 Ok(None)
             }
-            Some(b'"') => Ok(Some(Edn::Text(self.text()?))),
+            Some(b'"') => Ok(Some(Edn::Text(self.read_string()?))),
             Some(b'#') => {
                 self.next()?;
-                Ok(Some(Edn::Other(format!("##{}", self.token()?))))
+                Ok(Some(Edn::Other(format!("##{}", self.read_token()?))))
             }
             Some(b'\'' | b'^') => {
                 if self.next()? == Some(b'^') {
@@ -481,27 +481,27 @@ impl<R: BufRead> Reader<R> {
                 Ok(None)
             }
             Some(byte) if byte == b':' || byte.is_ascii_alphabetic() => {
-                self.token()?;
+                self.read_token()?;
                 open.push(OpenForm::Tag { at });
                 Ok(None)
             }
-            _ => syntax(at, "expected a tag, a set or a discarded form after #"),
+            _ => syntax_error(at, "expected a tag, a set or a discarded form after #"),
         }
     }
 
     /// Reads a quoted string.
-    fn text(&mut self) -> Result<String, EdnError> {
+    fn read_string(&mut self) -> Result<String, EdnError> {
         let at = self.at;
         self.next()?;
         let mut bytes = Vec::new();
         loop {
             self.take_while(&mut bytes, |byte| !matches!(byte, b'"' | b'\\' | b'\n'))?;
             if bytes.len() > TOKEN_BYTES_MAX {
-                return syntax(at, format!("a string is longer than {TOKEN_BYTES_MAX} bytes"));
+                return syntax_error(at, format!("a string is longer than {TOKEN_BYTES_MAX} bytes"));
             }
             match self.next()? {
                 None => {
-                    return syntax(
+                    return syntax_error(
                         self.at,
                         format!("unexpected end of file in the string that starts at {at}"),
                     );
@@ -516,18 +516,18 @@ impl<R: BufRead> Reader<R> {
                         Some(b'b') => bytes.push(8),
                         Some(b'f') => bytes.push(12),
                         Some(b'u') => {
-                            let mut units = vec![self.unit(escape)?];
+                            let mut units = vec![self.read_utf16_unit(escape)?];
                             // A character may be escaped as a surrogate pair.
                             if (0xd800..0xdc00).contains(&units[0]) && self.peek()? == Some(b'\\') {
                                 self.next()?;
                                 match self.next()? {
-                                    Some(b'u') => units.push(self.unit(escape)?),
-                                    _ => return syntax(escape, "unpaired UTF-16 surrogate"),
+                                    Some(b'u') => units.push(self.read_utf16_unit(escape)?),
+                                    _ => return syntax_error(escape, "unpaired UTF-16 surrogate"),
                                 }
                             }
                             let text = char::decode_utf16(units).collect::<Result<String, _>>();
                             let Ok(text) = text else {
-                                return syntax(escape, "unpaired UTF-16 surrogate");
+                                return syntax_error(escape, "unpaired UTF-16 surrogate");
                             };
                             bytes.extend_from_slice(text.as_bytes());
                         }
@@ -538,18 +538,18 @@ impl<R: BufRead> Reader<R> {
                 Some(byte) => bytes.push(byte),
             }
         }
-        utf8(bytes, at)
+        decode_utf8(bytes, at)
     }
 
     /// Reads the four digits of an escaped UTF-16 unit; the escape began at `escape`.
-    fn unit(&mut self, escape: Position) -> Result<u16, EdnError> {
+    fn read_utf16_unit(&mut self, escape: Position) -> Result<u16, EdnError> {
         let mut digits = String::new();
         for _ in 0..4 {
             digits.extend(self.next()?.map(char::from));
         }
         match u16::from_str_radix(&digits, 16) {
             Ok(unit) => Ok(unit),
-            Err(_) => syntax(escape, format!("expected four hexadecimal digits, found {digits:?}")),
+            Err(_) => syntax_error(escape, format!("expected four hexadecimal digits, found {digits:?}")),
         }
     }
 
@@ -570,12 +570,12 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads a character: `\a`, `\newline`, `\(`.
-    fn character(&mut self) -> Result<String, EdnError> {
+    fn read_character(&mut self) -> Result<String, EdnError> {
         let at = self.at;
         let mut bytes: Vec<u8> = self.next()?.into_iter().collect();
         match self.next()? {
             Some(byte) => bytes.push(byte),
-            None => return syntax(at, "unexpected end of file in a character"),
+            None => return syntax_error(at, "unexpected end of file in a character"),
         }
         while let Some(byte) = self.peek()?
             && !ends_token(byte)
@@ -584,23 +584,23 @@ impl<R: BufRead> Reader<R> {
             bytes.push(byte);
             self.next()?;
         }
-        utf8(bytes, at)
+        decode_utf8(bytes, at)
     }
 
     /// Reads up to the next space or bracket.
-    fn token(&mut self) -> Result<String, EdnError> {
+    fn read_token(&mut self) -> Result<String, EdnError> {
         let at = self.at;
         let mut bytes = Vec::new();
         let is_json = self.is_json;
         self.take_while(&mut bytes, |byte| !(ends_token(byte) || is_json && byte == b':'))?;
         if bytes.len() > TOKEN_BYTES_MAX {
-            return syntax(at, format!("a name is longer than {TOKEN_BYTES_MAX} bytes"));
+            return syntax_error(at, format!("a name is longer than {TOKEN_BYTES_MAX} bytes"));
         }
-        utf8(bytes, at)
+        decode_utf8(bytes, at)
     }
 
     /// Skips spaces, commas and comments.
-    fn skip(&mut self) -> Result<(), EdnError> {
+    fn skip_whitespace(&mut self) -> Result<(), EdnError> {
         loop {
             match self.peek()? {
                 Some(b' ' | b'\t' | b'\n' | b'\r' | b'\x0c' | b',') => {
@@ -619,7 +619,7 @@ impl<R: BufRead> Reader<R> {
     /// log line may be a row.
     fn skip_lines(&mut self, rows_stand_alone: bool) -> Result<(), EdnError> {
         loop {
-            self.skip()?;
+            self.skip_whitespace()?;
             let at = self.at;
             match self.peek()? {
                 Some(b'#') if self.hash.is_none() => {
@@ -630,7 +630,7 @@ impl<R: BufRead> Reader<R> {
                     }
                 }
                 Some(b'`' | b'~' | b'/') => {}
-                Some(byte) if rows_stand_alone && self.hash.is_none() && is_prose(byte) => {
+                Some(byte) if rows_stand_alone && self.hash.is_none() && starts_prose_line(byte) => {
                     while !matches!(self.peek()?, None | Some(b'\n' | b'{' | b'}')) {
                         self.next()?;
                     }
@@ -668,12 +668,12 @@ impl<R: BufRead> Reader<R> {
 }
 
 /// Returns true if a line with this first byte is not data: a word, a date, a separator.
-fn is_prose(byte: u8) -> bool {
+fn starts_prose_line(byte: u8) -> bool {
     byte >= 0x80 || byte.is_ascii_alphanumeric() || b"-=*+_<>|!$%&.?".contains(&byte)
 }
 
 /// Returns true if a vector that begins like this is one row, such as `[70 :invoke :read nil]`.
-fn is_row(text: &[u8]) -> bool {
+fn is_vector_row(text: &[u8]) -> bool {
     let mut words = text.get(1..).unwrap_or_default().split(u8::is_ascii_whitespace);
     let mut next = || words.find(|word| !word.is_empty()).unwrap_or_default();
     let begins = |word: &[u8]| word[0].is_ascii_digit() || word[0] == b':';
@@ -690,7 +690,7 @@ impl OpenForm {
 }
 
 /// Returns the value that the bracket `byte` completes.
-fn close(open: &mut Vec<OpenForm>, byte: u8, at: Position) -> Result<Edn, EdnError> {
+fn close_form(open: &mut Vec<OpenForm>, byte: u8, at: Position) -> Result<Edn, EdnError> {
     let found = char::from(byte);
     match open.pop() {
         Some(OpenForm::List { close, mut items, .. }) if close == byte => Ok(match byte {
@@ -701,31 +701,33 @@ fn close(open: &mut Vec<OpenForm>, byte: u8, at: Position) -> Result<Edn, EdnErr
             }
             _ => Edn::List(items),
         }),
-        Some(OpenForm::Map { items, at: begun }) if byte == b'}' => match plain::pairs(items.into_iter()) {
-            Some(pairs) => Ok(Edn::Map(pairs)),
-            None => syntax(at, format!("the map that starts at {begun} has a key without a value")),
-        },
+        Some(OpenForm::Map { items, at: begun }) if byte == b'}' => {
+            match fast_path::into_map_entries(items.into_iter()) {
+                Some(pairs) => Ok(Edn::Map(pairs)),
+                None => syntax_error(at, format!("the map that starts at {begun} has a key without a value")),
+            }
+        }
         Some(OpenForm::List { close, at: begun, .. }) => {
             let expected = char::from(close);
-            syntax(
+            syntax_error(
                 at,
                 format!("expected {expected:?} to close the form that starts at {begun}, found {found:?}"),
             )
         }
-        Some(OpenForm::Map { at: begun, .. }) => syntax(
+        Some(OpenForm::Map { at: begun, .. }) => syntax_error(
             at,
             format!("expected '}}' to close the map that starts at {begun}, found {found:?}"),
         ),
-        Some(OpenForm::Discard { at: begun } | OpenForm::Tag { at: begun }) => syntax(
+        Some(OpenForm::Discard { at: begun } | OpenForm::Tag { at: begun }) => syntax_error(
             at,
             format!("expected a form after the prefix at {begun}, found {found:?}"),
         ),
-        None => syntax(at, format!("unmatched {found:?}")),
+        None => syntax_error(at, format!("unmatched {found:?}")),
     }
 }
 
 /// Reads a number, with the same result for equal ones; `None` if the token is not a number.
-fn number(token: &str) -> Option<Edn> {
+fn parse_number(token: &str) -> Option<Edn> {
     let digits = token.strip_prefix(['+', '-']).unwrap_or(token);
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
@@ -759,14 +761,14 @@ fn number(token: &str) -> Option<Edn> {
 }
 
 /// Reads a keyword, a symbol, or another kind of number, such as a ratio.
-fn atom(token: &str, at: Position) -> Result<Edn, EdnError> {
+fn parse_atom(token: &str, at: Position) -> Result<Edn, EdnError> {
     Ok(match token {
-        "" => return syntax(at, "expected a value"),
+        "" => return syntax_error(at, "expected a value"),
         "nil" => Edn::Nil,
         "true" => Edn::Bool(true),
         "false" => Edn::Bool(false),
         _ => match token.strip_prefix(':') {
-            Some("") => return syntax(at, "a keyword without a name"),
+            Some("") => return syntax_error(at, "a keyword without a name"),
             Some(name) => Edn::Keyword(name.to_owned()),
             None => Edn::Other(token.to_owned()),
         },
@@ -780,10 +782,10 @@ fn ends_token(byte: u8) -> bool {
     )
 }
 
-fn utf8(bytes: Vec<u8>, at: Position) -> Result<String, EdnError> {
+fn decode_utf8(bytes: Vec<u8>, at: Position) -> Result<String, EdnError> {
     match String::from_utf8(bytes) {
         Ok(text) => Ok(text),
-        Err(error) => syntax(at, not_utf8(error.as_bytes())),
+        Err(error) => syntax_error(at, invalid_utf8_message(error.as_bytes())),
     }
 }
 

@@ -8,7 +8,7 @@ use super::edn::Position;
 use super::guess::HistoryShape;
 use super::reading::packed::{PackedTransaction, StepNames};
 use super::reading::{EventSink, with_transaction};
-use crate::binary::bytes::{self, put_number, put_signed};
+use crate::binary::bytes::{self, put_varint, put_zigzag};
 use crate::binary::{BinaryError, Compression, Reader, Writer};
 use crate::event::Event;
 use crate::id::Seq;
@@ -41,9 +41,9 @@ impl EventPositions {
         let mut cursor = bytes::Cursor::new(&self.0);
         let mut line = 0_usize;
         (0..).map_while(move |seq| {
-            (cursor.left() > 0).then(|| {
-                line = line.wrapping_add_signed(cursor.signed() as isize);
-                let column = cursor.number() as usize;
+            (cursor.remaining() > 0).then(|| {
+                line = line.wrapping_add_signed(cursor.read_zigzag() as isize);
+                let column = cursor.read_varint() as usize;
                 (Seq(seq), Position { line, column })
             })
         })
@@ -90,13 +90,13 @@ impl Encoder {
     }
 
     /// Adds an event; an error if it is beyond the limits of the format.
-    pub fn add(&mut self, event: &Event) -> Result<(), String> {
-        self.shape.event(event);
-        self.count(event);
-        self.writer.write(event).map_err(|error| error.to_string())
+    pub fn add(&mut self, event: &Event) -> io::Result<()> {
+        self.shape.record_event(event);
+        self.count_event(event);
+        self.writer.write(event)
     }
 
-    fn count(&mut self, event: &Event) {
+    fn count_event(&mut self, event: &Event) {
         self.count += 1;
         match event {
             Event::Invoke(_) => self.outcomes.all += 1,
@@ -117,8 +117,8 @@ impl Encoder {
     }
 
     fn add_position(&mut self, at: Position) {
-        put_signed(&mut self.positions, at.line as i64 - self.last_line as i64);
-        put_number(&mut self.positions, at.column as u64);
+        put_zigzag(&mut self.positions, at.line as i64 - self.last_line as i64);
+        put_varint(&mut self.positions, at.column as u64);
         self.last_line = at.line;
     }
 
@@ -138,21 +138,20 @@ impl Encoder {
 }
 
 impl EventSink for Encoder {
-    fn put(&mut self, event: Event, at: Position) -> Result<(), String> {
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
         self.add_position(at);
         self.add(&event)
     }
 
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> Result<(), String> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
         // A transaction changes the guessed specification only if it has a new kind of step.
         let seen = &mut self.seen_steps[usize::from(matches!(event, Event::Invoke(_)))];
-        if seen.with(value.steps) != *seen {
-            *seen = seen.with(value.steps);
+        if seen.union(value.steps) != *seen {
+            *seen = seen.union(value.steps);
             return self.put(with_transaction(event, value), at);
         }
         self.add_position(at);
-        self.count(&event);
-        let written = self.writer.write_with(&event, |out| value.write(out));
-        written.map_err(|error| error.to_string())
+        self.count_event(&event);
+        self.writer.write_with(&event, |out| value.write(out))
     }
 }

@@ -12,14 +12,14 @@ mod logs;
 
 use std::collections::BTreeSet;
 
-use super::clock::{Moment, is_zero_date, time};
+use super::clock::{RecordedTime, is_zero_date, parse_time_field};
 use super::edn::{Edn, Position};
-use super::functions::is_function;
+use super::functions::is_builtin_function;
 use super::interpretation::{Ambiguity, Entry};
 use super::mapping::{Mapping, ReadOptions, Section};
-use super::outcome::{Signal, Source, known_word};
-use super::reading::{RowError, of_json, row_error, shortened, word};
-use super::vocabulary::{Role, meaning_of, normalized};
+use super::outcome::{Signal, Source, known_word_meaning};
+use super::reading::{RowError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
+use super::vocabulary::{Role, meaning_of, normalize_name};
 use crate::names::UnknownName;
 
 /// Most fields with unknown names that are recorded. As many again can have known names.
@@ -36,7 +36,7 @@ pub(super) type FieldId = usize;
 
 /// The object that contains a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum FieldScope {
     Row,
     Input,
     Output,
@@ -49,7 +49,7 @@ pub(super) struct Field {
     pub path: String,
     /// Its own name in lowercase, without punctuation.
     pub normalized: String,
-    pub scope: Scope,
+    pub scope: FieldScope,
     /// True if it has one of Jepsen's names, in Jepsen's meaning.
     pub is_jepsen: bool,
     /// True if its role comes from the mapping.
@@ -77,13 +77,13 @@ struct IgnoredValues {
 
 /// The content of one row, by role.
 #[derive(Debug, Default)]
-pub(super) struct Cells {
+pub(super) struct RowCells {
     slots: [Option<(FieldId, Edn)>; Role::Node as usize + 1],
     /// The words that may give the type of the row or the outcome, the most reliable first.
     pub signals: Vec<Signal>,
-    pub time: Option<Moment>,
-    pub start: Option<Moment>,
-    pub end: Option<Moment>,
+    pub time: Option<RecordedTime>,
+    pub start: Option<RecordedTime>,
+    pub end: Option<RecordedTime>,
     pub is_final: bool,
     /// The fields that have no role.
     pub unknown: Vec<(FieldId, Edn)>,
@@ -95,7 +95,7 @@ pub(super) struct Cells {
     pub list: Option<FieldId>,
 }
 
-impl Cells {
+impl RowCells {
     pub fn get(&self, role: Role) -> Option<&Edn> {
         self.slots[role as usize].as_ref().map(|(_, value)| value)
     }
@@ -114,8 +114,8 @@ impl Cells {
 }
 
 /// Reads a cell that marks its row.
-fn is_marked(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
-    match word(value).to_lowercase().as_str() {
+fn parse_marker_cell(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
+    match mapping_entry_name(value).to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "1" | "final" => Ok(true),
         "false" | "f" | "no" | "n" | "0" | "" => Ok(false),
         _ => Err(RowError {
@@ -126,7 +126,7 @@ fn is_marked(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
 }
 
 /// Returns true for the values that Go writes for a field that was never set.
-pub(super) fn is_zero(value: &Edn) -> bool {
+pub(super) fn is_go_zero_value(value: &Edn) -> bool {
     match value {
         Edn::Nil | Edn::Int(0) => true,
         Edn::Text(text) => text.is_empty(),
@@ -156,26 +156,31 @@ impl std::ops::Index<FieldId> for FieldTable {
 
 impl FieldTable {
     /// Sorts the fields of a row by their roles.
-    pub fn cells(&mut self, at: Position, pairs: Vec<(Edn, Edn)>, options: &ReadOptions) -> Result<Cells, RowError> {
+    pub fn cells_by_role(
+        &mut self,
+        at: Position,
+        pairs: Vec<(Edn, Edn)>,
+        options: &ReadOptions,
+    ) -> Result<RowCells, RowError> {
         let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
         self.newly_used.clear();
         let mut row = std::mem::take(&mut self.row);
-        self.append(&mut row, None, pairs, &options.mapping);
+        self.append_fields(&mut row, None, pairs, &options.mapping);
         if row.iter().any(|(_, value)| matches!(value, Edn::Map(_))) {
-            self.flatten(&mut row, options);
+            self.flatten_field_groups(&mut row, options);
         }
 
-        let mut cells = Cells {
-            is_log: !options.is_for_model && self.open_log_row(&mut row, &options.mapping),
-            ..Cells::default()
+        let mut cells = RowCells {
+            is_log: !options.is_for_model && self.flatten_if_log_row(&mut row, &options.mapping),
+            ..RowCells::default()
         };
         let has_value = cells.is_log
             && row
                 .iter()
                 .any(|(id, _)| matches!(self[*id].role, Some(Role::Value | Role::Input)));
         if !options.mapping.is_empty() {
-            self.combine(&mut row, Role::Key);
-            self.combine(&mut row, Role::Client);
+            self.join_fields_with_same_role(&mut row, Role::Key);
+            self.join_fields_with_same_role(&mut row, Role::Client);
         }
 
         for (id, mut value) in row.drain(..) {
@@ -185,9 +190,9 @@ impl FieldTable {
                 self[id].role
             };
             if is_json && role.is_some_and(|role| (Role::Key..=Role::Offset).contains(&role)) {
-                value = of_json(value);
+                value = normalize_json_numbers(value);
             }
-            self.assign(at, &mut cells, (id, role), value)?;
+            self.assign_to_role(at, &mut cells, (id, role), value)?;
         }
         self.row = row;
         if cells.signals.len() > 1 {
@@ -202,7 +207,7 @@ impl FieldTable {
     }
 
     /// Joins the fields to which the mapping gives the same role, such as a table and a row that make up a key.
-    fn combine(&mut self, row: &mut Vec<(FieldId, Edn)>, role: Role) {
+    fn join_fields_with_same_role(&mut self, row: &mut Vec<(FieldId, Edn)>, role: Role) {
         let is_part =
             |(id, value): &(FieldId, Edn)| self[*id].is_stated && self[*id].role == Some(role) && *value != Edn::Nil;
         if row.iter().filter(|field| is_part(field)).count() < 2 {
@@ -212,9 +217,12 @@ impl FieldTable {
         let mut parts: Vec<_> = row.extract_if(.., |field| is_part(field)).collect();
         parts.sort_by_key(|(id, _)| *id);
         let (ids, values): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
-        row.push((ids[0], Edn::Other(of_json(Edn::List(values)).to_string())));
+        row.push((
+            ids[0],
+            Edn::Other(normalize_json_numbers(Edn::List(values)).to_string()),
+        ));
         for id in ids {
-            self.use_as(id, role);
+            self.record_role(id, role);
         }
     }
 
@@ -223,7 +231,7 @@ impl FieldTable {
         self.fields.iter().any(|field| field.path == path)
     }
 
-    fn append(
+    fn append_fields(
         &mut self,
         row: &mut Vec<(FieldId, Edn)>,
         parent: Option<FieldId>,
@@ -231,14 +239,14 @@ impl FieldTable {
         mapping: &Mapping,
     ) {
         for (name, value) in pairs {
-            if let Some(id) = self.find(parent, &name, mapping) {
+            if let Some(id) = self.find_or_add_field(parent, &name, mapping) {
                 row.push((id, value));
             }
         }
     }
 
     /// Returns the field with this name, and records it if it is new; `None` if it is beyond the limits.
-    fn find(&mut self, parent: Option<FieldId>, name: &Edn, mapping: &Mapping) -> Option<FieldId> {
+    fn find_or_add_field(&mut self, parent: Option<FieldId>, name: &Edn, mapping: &Mapping) -> Option<FieldId> {
         let (Edn::Keyword(name) | Edn::Text(name)) = name else {
             return None;
         };
@@ -248,7 +256,7 @@ impl FieldTable {
             true => self.next,
             false => match self.fields.iter().position(is_it) {
                 Some(id) => id,
-                None => self.add(parent, name, mapping)?,
+                None => self.add_field(parent, name, mapping)?,
             },
         };
         self.next = id + 1;
@@ -256,23 +264,23 @@ impl FieldTable {
     }
 
     #[cold]
-    fn add(&mut self, parent: Option<FieldId>, name: &str, mapping: &Mapping) -> Option<FieldId> {
+    fn add_field(&mut self, parent: Option<FieldId>, name: &str, mapping: &Mapping) -> Option<FieldId> {
         if name.len() > NAME_BYTES_MAX {
             return None;
         }
         let (path, scope) = match parent.map(|parent| &self[parent]) {
             Some(parent) => (format!("{}.{name}", parent.path), parent.inner_scope()),
-            None => (name.to_owned(), Scope::Row),
+            None => (name.to_owned(), FieldScope::Row),
         };
         let stated = mapping.role(&path);
         let meaning = meaning_of(name);
         let in_jepsen = Role::in_jepsen(name).filter(|_| parent.is_none());
         let inferred = meaning.and_then(|meaning| match (scope, meaning.role) {
-            (Scope::Input, Role::Value) => Some(Role::Input),
-            (Scope::Output, Role::Value) => Some(Role::Output),
+            (FieldScope::Input, Role::Value) => Some(Role::Input),
+            (FieldScope::Output, Role::Value) => Some(Role::Output),
             // A response may repeat the request or report the previous value.
-            (Scope::Output, Role::Key) => Some(Role::Ignore),
-            (Scope::Output, Role::Input | Role::Expected | Role::Function) => None,
+            (FieldScope::Output, Role::Key) => Some(Role::Ignore),
+            (FieldScope::Output, Role::Input | Role::Expected | Role::Function) => None,
             (_, role) => Some(role),
         });
         let role = stated.or(in_jepsen).or(inferred);
@@ -281,7 +289,7 @@ impl FieldTable {
         }
         let prefix = format!("{path}.");
         self.fields.push(Field {
-            normalized: normalized(name),
+            normalized: normalize_name(name),
             scope,
             is_jepsen: in_jepsen.is_some() && role == in_jepsen,
             is_stated: stated.is_some(),
@@ -303,21 +311,24 @@ impl FieldTable {
     }
 
     /// Replaces the objects that group fields, as opposed to being values, with the fields in them.
-    fn flatten(&mut self, row: &mut Vec<(FieldId, Edn)>, options: &ReadOptions) {
+    fn flatten_field_groups(&mut self, row: &mut Vec<(FieldId, Edn)>, options: &ReadOptions) {
         let mut inner_roles = Vec::new();
         let mut wrappers = Vec::new();
         for (id, value) in row.iter() {
-            let (Edn::Map(pairs), scope @ (Scope::Input | Scope::Output)) = (value, self[*id].inner_scope()) else {
+            let (Edn::Map(pairs), scope @ (FieldScope::Input | FieldScope::Output)) = (value, self[*id].inner_scope())
+            else {
                 continue;
             };
             let mut is_wrapper = pairs.is_empty();
             let mut is_known = true;
             for (name, value) in pairs {
-                let inner = self.find(Some(*id), name, &options.mapping).map(|inner| &self[inner]);
+                let inner = self
+                    .find_or_add_field(Some(*id), name, &options.mapping)
+                    .map(|inner| &self[inner]);
                 let role = inner.and_then(|inner| inner.role);
                 is_wrapper |= inner.is_some_and(|inner| ["value", "found"].contains(&inner.normalized.as_str()));
                 is_known &= role.is_some() || matches!(value, Edn::Bool(_));
-                inner_roles.extend(role.filter(|_| scope == Scope::Input));
+                inner_roles.extend(role.filter(|_| scope == FieldScope::Input));
             }
             // A request or a response such as {"value": 5} stands for the value in it.
             wrappers.extend(Some(*id).filter(|_| is_wrapper && is_known && !options.is_for_model));
@@ -330,13 +341,13 @@ impl FieldTable {
         let mut index = 0;
         while let Some((id, value)) = row.get_mut(index) {
             let (id, field) = (*id, &self[*id]);
-            let is_request_or_response = field.parent.is_none() && field.inner_scope() != Scope::Row;
+            let is_request_or_response = field.parent.is_none() && field.inner_scope() != FieldScope::Row;
             let is_group = is_nested && is_request_or_response || wrappers.contains(&id);
             match value {
                 Edn::Map(pairs) if field.has_stated_children || is_group && !field.is_stated => {
                     let pairs = std::mem::take(pairs);
                     row.remove(index);
-                    self.append(row, Some(id), pairs, &options.mapping);
+                    self.append_fields(row, Some(id), pairs, &options.mapping);
                 }
                 _ => index += 1,
             }
@@ -344,10 +355,10 @@ impl FieldTable {
     }
 
     /// Puts the value of a field into the cell of its role.
-    fn assign(
+    fn assign_to_role(
         &mut self,
         at: Position,
-        cells: &mut Cells,
+        cells: &mut RowCells,
         (id, role): (FieldId, Option<Role>),
         value: Edn,
     ) -> Result<(), RowError> {
@@ -368,7 +379,7 @@ impl FieldTable {
             Some(role @ (Role::Value | Role::Input | Role::Output | Role::Result | Role::Outcome)) => role,
             _ if value == Edn::Nil => return Ok(()),
             Some(role) => role,
-            None if matches!(value, Edn::Bool(_)) && field.scope != Scope::Input => {
+            None if matches!(value, Edn::Bool(_)) && field.scope != FieldScope::Input => {
                 cells.signals.push(signal(Source::Flag, value));
                 return Ok(());
             }
@@ -391,34 +402,34 @@ impl FieldTable {
                 }
                 other => cells.set(Role::Value, id, other),
             },
-            Role::Final => cells.is_final = is_marked(at, &field.path, &value)?,
-            Role::Ignore if field.scope == Scope::Row && matches!(value, Edn::Text(_)) => {
+            Role::Final => cells.is_final = parse_marker_cell(at, &field.path, &value)?,
+            Role::Ignore if field.scope == FieldScope::Row && matches!(value, Edn::Text(_)) => {
                 cells.remarks.push((id, value))
             }
             Role::Ignore => {}
             _ => return self.assign_slot(cells, (id, role), value),
         }
-        self.use_as(id, role);
+        self.record_role(id, role);
         Ok(())
     }
 
-    fn assign_slot(&mut self, cells: &mut Cells, (id, role): (FieldId, Role), value: Edn) -> Result<(), RowError> {
+    fn assign_slot(&mut self, cells: &mut RowCells, (id, role): (FieldId, Role), value: Edn) -> Result<(), RowError> {
         let slot = &mut cells.slots[role as usize];
         let Some(other) = slot.take() else {
             *slot = Some((id, value));
-            self.use_as(id, role);
+            self.record_role(id, role);
             return Ok(());
         };
         // A struct may have one input for each function, such as `Value` and `New`, of which only one is set.
-        let order = |(id, value): &(FieldId, Edn)| (role == Role::Input && is_zero(value), self[*id].rank);
+        let order = |(id, value): &(FieldId, Edn)| (role == Role::Input && is_go_zero_value(value), self[*id].rank);
         let mut both = [other, (id, value)];
         both.sort_by_key(order);
         let [winner, loser] = both;
-        if !is_zero(&loser.1) && role != Role::Node {
+        if !is_go_zero_value(&loser.1) && role != Role::Node {
             self.fields[loser.0].used_as = None;
             cells.unknown.push(loser);
         }
-        self.use_as(winner.0, role);
+        self.record_role(winner.0, role);
         *slot = Some(winner);
         Ok(())
     }
@@ -427,7 +438,7 @@ impl FieldTable {
     fn assign_time(
         &mut self,
         at: Position,
-        cells: &mut Cells,
+        cells: &mut RowCells,
         (id, role): (FieldId, Role),
         value: Edn,
     ) -> Result<(), RowError> {
@@ -435,8 +446,8 @@ impl FieldTable {
         let looks_like_date =
             matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
         let moment = match field.is_jepsen || field.is_stated || looks_like_date {
-            true => time(at, &field.path, &value, field.unit_ns)?,
-            false => Moment::of(&value, field.unit_ns),
+            true => parse_time_field(at, &field.path, &value, field.unit_ns)?,
+            false => RecordedTime::of(&value, field.unit_ns),
         };
         let cell = match role {
             Role::Start => &mut cells.start,
@@ -446,12 +457,14 @@ impl FieldTable {
         match (role, moment) {
             (_, Some(_)) if cell.is_none() || field.is_jepsen || field.is_stated => {
                 *cell = moment;
-                self.use_as(id, role);
+                self.record_role(id, role);
             }
             (_, Some(_)) => {}
             (_, None) if field.is_jepsen => {}
-            (Role::Start, None) if is_function(&value) => return self.assign_slot(cells, (id, Role::Function), value),
-            (Role::End, None) if known_word(&value).is_some() => {
+            (Role::Start, None) if is_builtin_function(&value) => {
+                return self.assign_slot(cells, (id, Role::Function), value);
+            }
+            (Role::End, None) if known_word_meaning(&value).is_some() => {
                 let field = id;
                 let source = Source::Outcome;
                 cells.signals.push(Signal {
@@ -459,7 +472,7 @@ impl FieldTable {
                     source,
                     word: value,
                 });
-                self.use_as(id, Role::Outcome);
+                self.record_role(id, Role::Outcome);
             }
             (Role::End, None) => return self.assign_slot(cells, (id, Role::Output), value),
             _ => cells.unknown.push((id, value)),
@@ -468,7 +481,7 @@ impl FieldTable {
     }
 
     /// Records the role in which a field was used.
-    pub fn use_as(&mut self, id: FieldId, role: Role) {
+    pub fn record_role(&mut self, id: FieldId, role: Role) {
         if self.fields[id].used_as.replace(role).is_none() {
             self.newly_used.push(id);
         }
@@ -482,7 +495,7 @@ impl FieldTable {
     }
 
     /// Records the value of an unknown field in a client's row.
-    pub fn ignore(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
+    pub fn record_ignored_value(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
         let values = self.fields[id].ignored.get_or_insert_with(|| IgnoredValues {
             first: at,
             distinct: BTreeSet::new(),
@@ -490,7 +503,7 @@ impl FieldTable {
         });
         let may_be_key = matches!(value, Edn::Int(_) | Edn::Text(_) | Edn::Keyword(_));
         if is_invocation && may_be_key && values.distinct.len() < VALUES_MAX {
-            values.has_repeats |= !values.distinct.insert(shortened(value));
+            values.has_repeats |= !values.distinct.insert(abbreviate(value));
         }
     }
 
@@ -570,7 +583,7 @@ impl FieldTable {
     }
 
     /// Returns a note that names the unknown fields.
-    pub fn note(&self) -> Option<String> {
+    pub fn unknown_fields_note(&self) -> Option<String> {
         let unknown = self
             .fields
             .iter()
@@ -602,13 +615,13 @@ impl FieldTable {
 
 impl Field {
     /// Returns the scope of the fields inside this one.
-    fn inner_scope(&self) -> Scope {
+    fn inner_scope(&self) -> FieldScope {
         match self.role {
-            _ if self.scope != Scope::Row => self.scope,
-            Some(Role::Input) => Scope::Input,
-            Some(Role::Start) if self.normalized == "request" => Scope::Input,
-            Some(Role::Output | Role::Result) => Scope::Output,
-            _ => Scope::Row,
+            _ if self.scope != FieldScope::Row => self.scope,
+            Some(Role::Input) => FieldScope::Input,
+            Some(Role::Start) if self.normalized == "request" => FieldScope::Input,
+            Some(Role::Output | Role::Result) => FieldScope::Output,
+            _ => FieldScope::Row,
         }
     }
 }

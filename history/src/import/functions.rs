@@ -3,7 +3,7 @@
 use super::edn::{Edn, Position};
 use super::interpretation::{Ambiguity, Entry};
 use super::mapping::{Mapping, ReadOptions, Section};
-use super::reading::{WRITES, word};
+use super::reading::{WRITES, mapping_entry_name};
 
 /// Most functions that are recorded.
 const FUNCTIONS_MAX: usize = 64;
@@ -35,12 +35,12 @@ pub(super) fn usual_name(function: &str) -> Option<&'static str> {
 }
 
 /// Returns true if a string names a function of a built-in specification.
-pub(super) fn is_function(value: &Edn) -> bool {
+pub(super) fn is_builtin_function(value: &Edn) -> bool {
     matches!(value, Edn::Text(name) if usual_name(name).is_some())
 }
 
 #[derive(Debug)]
-struct Record {
+struct FunctionEntry {
     recorded: Edn,
     first: Position,
     /// `None` for a number whose meaning is unknown.
@@ -52,7 +52,7 @@ struct Record {
 
 /// The functions that occur in a file.
 #[derive(Debug, Default)]
-pub(super) struct FunctionTable(Vec<Record>);
+pub(super) struct FunctionTable(Vec<FunctionEntry>);
 
 impl FunctionTable {
     /// Returns the function that a name or a number stands for; `None` if that is unknown. `porcupine_value` is the
@@ -68,7 +68,7 @@ impl FunctionTable {
         let index = index.unwrap_or_else(|| {
             // The last place is reused, so that a file with endless names takes no more memory.
             self.0.truncate(FUNCTIONS_MAX - 1);
-            self.0.push(Record::new(at, recorded, options));
+            self.0.push(FunctionEntry::new(at, recorded, options));
             self.0.len() - 1
         });
         let record = &mut self.0[index];
@@ -82,8 +82,8 @@ impl FunctionTable {
     }
 
     /// Returns a function that occurred before, unless it has another name in the history than in the file.
-    pub fn unchanged(&self, recorded: &[u8]) -> Option<&str> {
-        let is_it = |record: &&Record| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
+    pub fn find_unrenamed(&self, recorded: &[u8]) -> Option<&str> {
+        let is_it = |record: &&FunctionEntry| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
         let name = &self.0.iter().find(is_it)?.function.as_ref()?.name;
         (name.as_bytes() == recorded).then_some(name)
     }
@@ -91,7 +91,8 @@ impl FunctionTable {
     /// Returns true if a function occurred under this name, in the file or in the history.
     pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|record| {
-            word(&record.recorded) == name || record.function.as_ref().is_some_and(|function| function.name == name)
+            mapping_entry_name(&record.recorded) == name
+                || record.function.as_ref().is_some_and(|function| function.name == name)
         })
     }
 
@@ -99,7 +100,7 @@ impl FunctionTable {
         self.0.iter().filter_map(|record| {
             Some(Entry {
                 section: Section::Functions,
-                name: word(&record.recorded),
+                name: mapping_entry_name(&record.recorded),
                 meaning: record.function.as_ref()?.name.clone(),
                 count: 0,
             })
@@ -108,7 +109,7 @@ impl FunctionTable {
 
     pub fn ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
         self.0.iter().filter_map(|record| {
-            let name = word(&record.recorded);
+            let name = mapping_entry_name(&record.recorded);
             let (guess, alternatives, problem) = match &record.function {
                 None => (None, vec!["get", "put", "delete"], "has no name"),
                 Some(function) if record.is_guessed && function.usual == "append" && !record.has_input => (
@@ -144,9 +145,9 @@ impl FunctionTable {
     }
 }
 
-impl Record {
+impl FunctionEntry {
     fn new(first: Position, recorded: Edn, options: &ReadOptions) -> Self {
-        let stated = options.mapping.get(Section::Functions, &word(&recorded));
+        let stated = options.mapping.get(Section::Functions, &mapping_entry_name(&recorded));
         let name = stated.or_else(|| match &recorded {
             Edn::Keyword(name) | Edn::Other(name) => Some(name),
             Edn::Text(name) if name.starts_with(':') => Some(&name[1..]),

@@ -75,12 +75,12 @@ pub(super) struct HistoryShape {
 /// Guesses the specification of a history.
 pub fn guess(events: &[Event]) -> Guess {
     let mut shape = HistoryShape::default();
-    events.iter().for_each(|event| shape.event(event));
+    events.iter().for_each(|event| shape.record_event(event));
     shape.guess()
 }
 
 /// Returns the functions in the steps of a transaction; `None` if the input is not one.
-fn steps(input: &Value) -> Option<impl Iterator<Item = &str>> {
+fn step_functions(input: &Value) -> Option<impl Iterator<Item = &str>> {
     let Value::List(steps) = input.get("value").unwrap_or(input) else {
         return None;
     };
@@ -102,12 +102,12 @@ fn steps(input: &Value) -> Option<impl Iterator<Item = &str>> {
 
 impl HistoryShape {
     /// Takes the next event into account.
-    pub fn event(&mut self, event: &Event) {
+    pub fn record_event(&mut self, event: &Event) {
         if self.functions.len() > FUNCTIONS_MAX {
             return;
         }
         match event {
-            Event::Invoke(invocation) => self.begins(invocation),
+            Event::Invoke(invocation) => self.record_invocation(invocation),
             // A client that failed to acquire a lock does not hold it.
             Event::Fail(end) => {
                 if let Some(key) = self.acquiring.remove(&end.process) {
@@ -125,12 +125,12 @@ impl HistoryShape {
         }
     }
 
-    fn begins(&mut self, invocation: &Invocation) {
+    fn record_invocation(&mut self, invocation: &Invocation) {
         let Invocation { function, input, .. } = invocation;
         if !self.functions.contains(function) {
             self.functions.insert(function.clone());
         }
-        if let Some(steps) = steps(input) {
+        if let Some(steps) = step_functions(input) {
             self.has_transactions = true;
             for step in steps {
                 if !self.steps.contains(step) {
@@ -159,7 +159,7 @@ impl HistoryShape {
         }
     }
 
-    fn is_of(&self, known: &[&str]) -> bool {
+    fn uses_only_functions(&self, known: &[&str]) -> bool {
         !self.functions.is_empty() && self.functions.iter().all(|function| known.contains(&function.as_str()))
     }
 
@@ -173,27 +173,27 @@ impl HistoryShape {
         if self.functions.len() > FUNCTIONS_MAX {
             return Ask(Vec::new());
         }
-        if self.is_of(&KAFKA)
+        if self.uses_only_functions(&KAFKA)
             && (self.functions.contains("poll") || self.functions.contains("send") && self.writes_lists)
         {
             return Certain("kafka");
         }
         if self.functions.contains("consume")
             && self.functions.contains("send")
-            && self.is_of(&["send", "poll", "consume"])
+            && self.uses_only_functions(&["send", "poll", "consume"])
         {
             return Certain("log");
         }
         if self.has_transactions {
             return match self.has_others {
                 true => Ask(Vec::new()),
-                false => self.of_transactions(),
+                false => self.guess_transactional(),
             };
         }
-        if self.functions.contains("transfer") && self.is_of(&["transfer", "read"]) {
+        if self.functions.contains("transfer") && self.uses_only_functions(&["transfer", "read"]) {
             return Certain("bank");
         }
-        if self.is_of(&["read", "write", "cas"]) {
+        if self.uses_only_functions(&["read", "write", "cas"]) {
             // A register returns what was written, not a collection of it.
             return match (self.reads_lists || self.reads_maps) && !self.writes_lists {
                 false => Certain("cas-register"),
@@ -201,35 +201,35 @@ impl HistoryShape {
                 true => Ask(vec!["causal-reverse", "set"]),
             };
         }
-        if self.is_of(&["get", "put", "append", "delete"]) {
+        if self.uses_only_functions(&["get", "put", "append", "delete"]) {
             return match self.reads_lists || self.reads_maps || self.writes_lists {
                 false => Certain("kv"),
                 true => Ask(Vec::new()),
             };
         }
-        if self.is_of(&["read", "get", "write", "put", "cas", "delete"]) && self.has_key_value_names() {
+        if self.uses_only_functions(&["read", "get", "write", "put", "cas", "delete"]) && self.has_key_value_names() {
             return match (self.reads_lists || self.reads_maps) && !self.writes_lists {
                 false => Certain("cas-register"),
                 true => Ask(Vec::new()),
             };
         }
-        if self.is_of(&["acquire", "release"]) {
+        if self.uses_only_functions(&["acquire", "release"]) {
             return match self.enters_again {
                 false => Certain("mutex"),
                 true if self.has_lock_values => Ask(vec!["mutex", "named-mutex", "reentrant-mutex"]),
                 true => Ask(vec!["mutex", "reentrant-mutex"]),
             };
         }
-        if self.functions.contains("broadcast") && self.is_of(&["broadcast", "read"]) {
+        if self.functions.contains("broadcast") && self.uses_only_functions(&["broadcast", "read"]) {
             return Certain("broadcast");
         }
-        if self.is_of(&["echo"]) {
+        if self.uses_only_functions(&["echo"]) {
             return Certain("echo");
         }
-        if self.is_of(&["generate"]) {
+        if self.uses_only_functions(&["generate"]) {
             return Certain("unique-ids");
         }
-        if self.is_of(&["add", "read"]) {
+        if self.uses_only_functions(&["add", "read"]) {
             return match (self.reads_lists, self.reads_single || self.reads_maps) {
                 (true, true) => Ask(vec!["counter", "set"]),
                 (true, false) => Certain("set"),
@@ -237,11 +237,11 @@ impl HistoryShape {
                 (false, _) => Certain("counter"),
             };
         }
-        if self.is_of(&["insert", "read"]) && !self.reads_single && !self.reads_maps {
+        if self.uses_only_functions(&["insert", "read"]) && !self.reads_single && !self.reads_maps {
             return Ask(vec!["causal-reverse", "set"]);
         }
-        if self.is_of(&["enqueue", "dequeue", "drain", "receive", "ack"]) {
-            return match !self.is_of(&["enqueue", "dequeue"]) {
+        if self.uses_only_functions(&["enqueue", "dequeue", "drain", "receive", "ack"]) {
+            return match !self.uses_only_functions(&["enqueue", "dequeue"]) {
                 true => Certain("total-queue"),
                 false => Ask(vec!["fifo-queue", "total-queue", "unordered-queue"]),
             };
@@ -250,7 +250,7 @@ impl HistoryShape {
     }
 
     /// Returns the eventually consistent specification of a set or a counter with final reads, and the linearizable one.
-    pub fn eventual(&self) -> Option<(&'static str, &'static str)> {
+    pub fn eventual_specification(&self) -> Option<(&'static str, &'static str)> {
         match self.guess().certain().filter(|_| self.has_final_reads)? {
             "set" => Some(("g-set", "set")),
             "counter" if self.subtracts => Some(("pn-counter", "counter")),
@@ -259,13 +259,13 @@ impl HistoryShape {
         }
     }
 
-    fn of_transactions(&self) -> Guess {
+    fn guess_transactional(&self) -> Guess {
         let has = |step: &str| self.steps.contains(step);
         let long_names = has("read") || has("write");
         Guess::Certain(match (has("append"), has("w"), long_names) {
             (true, false, false) => "list-append",
             // Transactions that either read or write are those of the long-fork test.
-            (false, _, false) if self.is_of(&["read", "write"]) => "long-fork",
+            (false, _, false) if self.uses_only_functions(&["read", "write"]) => "long-fork",
             (false, true, false) => "rw-register",
             (false, false, true) => "multi-register",
             (false, false, false) => return Guess::Ask(vec!["list-append", "rw-register"]),
@@ -278,7 +278,7 @@ impl HistoryShape {
 pub fn guess_own(events: &[Event]) -> Guess {
     match guess(events) {
         Guess::Certain("cas-register") if has_keys(events) => Guess::Certain("register"),
-        Guess::Ask(names) if names.is_empty() => of_etcd(events),
+        Guess::Ask(names) if names.is_empty() => guess_register_or_etcd(events),
         other => other,
     }
 }
@@ -294,7 +294,7 @@ fn has_keys(events: &[Event]) -> bool {
 }
 
 /// Distinguishes registers with deletes from requests to etcd.
-fn of_etcd(events: &[Event]) -> Guess {
+fn guess_register_or_etcd(events: &[Event]) -> Guess {
     let is_of = |known: &[&str]| invocations(events).all(|invocation| known.contains(&invocation.function.as_str()));
     if is_of(&["read", "write", "cas", "delete"]) {
         Guess::Certain("register")

@@ -21,7 +21,7 @@ pub fn put_first(events: &mut Vec<Event>, function: &str, value: &Value) -> u64 
             .chain([("value", value.clone())]);
         (Value::Map(input.collect()), Value::Null, None)
     });
-    prepend(events, function, writes)
+    prepend_operations(events, function, writes)
 }
 
 /// Makes a history of `etcd-kv` begin with an empty store at `revision`, for stores that write internal data before
@@ -37,12 +37,12 @@ pub fn begin_at(events: &mut Vec<Event>, revision: u32) -> u64 {
     // A new store is at revision 1.
     let revisions = (2..=i64::from(revision)).map(Revision);
     let transactions = revisions.map(|revision| (input.clone(), output.clone(), Some(revision)));
-    prepend(events, "txn", transactions)
+    prepend_operations(events, "txn", transactions)
 }
 
 /// Inserts successful operations of a new process before all `events`, each given by input, output and revision.
 /// Returns the number of inserted events.
-fn prepend(
+fn prepend_operations(
     events: &mut Vec<Event>,
     function: &str,
     operations: impl Iterator<Item = (Value, Value, Option<Revision>)>,
@@ -79,7 +79,7 @@ mod tests {
     use crate::operation::pair;
 
     #[test]
-    fn a_first_value_is_there_before_everything_else() {
+    fn initial_value_precedes_all_events() {
         let read = |seq, key: &str| {
             Event::Invoke(Invocation {
                 seq: Seq(seq),

@@ -3,7 +3,7 @@
 use super::edn::{Position, quoted};
 use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
 use super::reading::RowError;
-use super::suspects::SuspectField;
+use super::suspect_fields::SuspectField;
 use crate::text::grouped;
 
 /// One entry of the mapping that was applied, stated or inferred.
@@ -108,7 +108,7 @@ impl Interpretation {
     }
 
     /// Returns the entries of a table that need no answer: those that were applied, and all that the user has stated.
-    fn settled(&self, section: Section) -> Vec<(&str, &str)> {
+    fn unambiguous_entries(&self, section: Section) -> Vec<(&str, &str)> {
         let stated = self
             .stated
             .names(section)
@@ -150,8 +150,13 @@ impl Interpretation {
             };
             let entries = self.entries.iter().filter(|entry| entry.section == section);
             let shown = entries.filter(is_shown).map(|entry| match entry.count {
-                0 => format!("{} = {}", key(&entry.name), entry.meaning),
-                count => format!("{} = {} ({})", key(&entry.name), entry.meaning, grouped(count)),
+                0 => format!("{} = {}", format_toml_key(&entry.name), entry.meaning),
+                count => format!(
+                    "{} = {} ({})",
+                    format_toml_key(&entry.name),
+                    entry.meaning,
+                    grouped(count)
+                ),
             });
             let shown: Vec<String> = shown.collect();
             (!shown.is_empty()).then(|| format!("{}: {}", section.name(), shown.join(", ")))
@@ -174,15 +179,15 @@ impl Interpretation {
         for section in Section::ALL {
             let open: Vec<_> = questions.iter().filter(|one| one.section == section).collect();
             let settled = self
-                .settled(section)
+                .unambiguous_entries(section)
                 .into_iter()
                 .filter(|(name, _)| open.iter().all(|one| one.name != *name));
-            let settled = settled.map(|(name, meaning)| format!("{} = {}\n", key(name), quoted(meaning)));
+            let settled = settled.map(|(name, meaning)| format!("{} = {}\n", format_toml_key(name), quoted(meaning)));
             let open = open.iter().map(|one| {
                 let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
                 format!(
                     "{} = \"{UNDECIDED}\"  # for example: {}\n",
-                    key(&one.name),
+                    format_toml_key(&one.name),
                     choices.join(", ")
                 )
             });
@@ -223,7 +228,7 @@ impl Interpretation {
 }
 
 /// Formats a name as a key of TOML.
-fn key(name: &str) -> String {
+fn format_toml_key(name: &str) -> String {
     let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match !name.is_empty() && name.bytes().all(is_bare) {
         true => name.to_owned(),

@@ -10,11 +10,11 @@
 
 use std::io::BufRead;
 
-use super::direct;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::mapping::ReadOptions;
 use super::reading::{Rows, row_error};
 use super::row::RowParser;
+use super::row_scanner;
 use crate::event::Ending;
 
 #[expect(deprecated, reason = "programs written against earlier versions find them here")]
@@ -55,8 +55,8 @@ pub(super) fn read_into(
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?);
         if parser.allows_direct_rows() {
-            let offered = reader.offer_rows(|at, text, is_json| {
-                let (row, length) = direct::scan(text, is_json, &mut value)?;
+            let offered = reader.scan_buffered_rows(|at, text, is_json| {
+                let (row, length) = row_scanner::scan_row(text, is_json, &mut value)?;
                 let names_object = rows.push_direct(at, parser.known_function(row.function)?, &row, &value);
                 parser.record_direct_row(names_object && row.ending.is_none());
                 Some(length)

@@ -13,8 +13,8 @@ use std::io::{BufRead, Read as _};
 
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::{RowsError, ending_of};
-use super::reading::{Row, RowError, Who, with_whole_steps};
-use super::text::not_utf8;
+use super::reading::{Row, RowError, Who, pad_read_steps};
+use super::text::invalid_utf8_message;
 use crate::event::Ending;
 
 /// An error from reading rows.
@@ -29,11 +29,11 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// Returns true if a line is an operation of a client or the nemesis.
 pub fn is_operation(line: &str) -> bool {
-    Fields::of(line).is_some()
+    LogLineParts::of(line).is_some()
 }
 
 /// The parts of an operation in a line.
-struct Fields<'a> {
+struct LogLineParts<'a> {
     process: &'a str,
     ending: Option<Ending>,
     function: &'a str,
@@ -41,9 +41,9 @@ struct Fields<'a> {
     rest: usize,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> LogLineParts<'a> {
     fn of(line: &'a str) -> Option<Self> {
-        let mut words = words(line);
+        let mut words = words_with_offsets(line);
         let mut process = words.next()?.1;
         let mut kind = words.next()?.1;
         for (at, function) in words {
@@ -77,7 +77,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Returns the words of a line with their byte offsets.
-fn words(line: &str) -> impl Iterator<Item = (usize, &str)> {
+fn words_with_offsets(line: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut at = 0;
     line.split(|char: char| char.is_ascii_whitespace())
         .filter_map(move |word| {
@@ -90,12 +90,12 @@ fn words(line: &str) -> impl Iterator<Item = (usize, &str)> {
 /// Reads the rows of all operations.
 pub fn rows(source: impl BufRead) -> Result<Vec<Row>, RowsError> {
     let mut rows = Vec::new();
-    each_row(source, |row| rows.push(row))?;
+    for_each_row(source, |row| rows.push(row))?;
     Ok(rows)
 }
 
 /// Passes on each row.
-pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> Result<(), RowsError> {
+pub(super) fn for_each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> Result<(), RowsError> {
     let mut bytes = Vec::new();
     for line in 1.. {
         let at = Position { line, column: 1 };
@@ -109,17 +109,19 @@ pub(super) fn each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) -> R
             return Err(RowError { at, what }.into());
         }
         let text = String::from_utf8_lossy(&bytes);
-        let Some(fields) = Fields::of(&text) else { continue };
+        let Some(fields) = LogLineParts::of(&text) else {
+            continue;
+        };
         if std::str::from_utf8(&bytes).is_err() {
-            let what = not_utf8(&bytes);
+            let what = invalid_utf8_message(&bytes);
             return Err(RowError { at, what }.into());
         }
-        each(row(at, &text, &fields)?);
+        each(parse_row(at, &text, &fields)?);
     }
     Ok(())
 }
 
-fn row(at: Position, text: &str, fields: &Fields<'_>) -> Result<Row, RowsError> {
+fn parse_row(at: Position, text: &str, fields: &LogLineParts<'_>) -> Result<Row, RowsError> {
     let behind = text[fields.rest..].trim_end();
     let rest = behind.trim_start();
     let column = fields.rest + behind.len() - rest.len() + 1;
@@ -160,7 +162,7 @@ fn row(at: Position, text: &str, fields: &Fields<'_>) -> Result<Row, RowsError> 
         who: Who::of(&process).unwrap_or(Who::Nobody),
         ending: fields.ending,
         function: fields.function.to_owned(),
-        value: with_whole_steps(value),
+        value: pad_read_steps(value),
         key: None,
         index: None,
         time_ns: None,

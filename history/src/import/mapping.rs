@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 use super::edn::Edn;
 use super::outcome::Meaning;
-use super::reading::{ValueUse, word};
+use super::reading::{ValueUse, mapping_entry_name};
 use super::vocabulary::Role;
 use crate::names::UnknownName;
 use crate::text::listed;
@@ -182,7 +182,7 @@ impl Mapping {
 
 /// Returns the names of the entries that match a word in a field of a function's row, the most specific first.
 pub(super) fn outcome_names(function: &str, field: &str, said: &Edn) -> [String; 4] {
-    let word = word(said);
+    let word = mapping_entry_name(said);
     [
         format!("{function}: {field}={word}"),
         format!("{function}: {word}"),

@@ -57,7 +57,7 @@ impl ReadOptions {
 }
 
 /// Passes on the events of the file `first`, which is `opened` already, and of those that are merged with it.
-pub(super) fn each_event(
+pub(super) fn for_each_event(
     first: &Path,
     opened: (Format, text::Source),
     options: &ReadOptions,
@@ -69,7 +69,7 @@ pub(super) fn each_event(
     });
     let located = |first, RowError { at, what }| {
         let (path, at) = options.locate(first, at);
-        RowsError::from(RowError { at, what }).at(path)
+        RowsError::from(RowError { at, what }).with_path(path)
     };
 
     let mut rows = Rows::default();
@@ -89,7 +89,7 @@ pub(super) fn each_event(
         let source = BufReader::with_capacity(HEAD_BYTES, source);
         read_rows(format, source, &mut parser, &mut rows).map_err(|error| match error {
             RowsError::Row(error) => located(path, error),
-            other => other.at(path),
+            other => other.with_path(path),
         })?;
         rows.end_file(&path.display().to_string());
     }
@@ -100,6 +100,6 @@ pub(super) fn each_event(
         interpretation: Some(interpretation),
         ..Metadata::default()
     };
-    reading::each_event(rows, options, &mut metadata, each).map_err(|error| located(first, error))?;
+    reading::for_each_event(rows, options, &mut metadata, each).map_err(|error| located(first, error))?;
     Ok(metadata)
 }

@@ -21,7 +21,6 @@ use crate::{binary, jsonl};
 
 mod clock;
 mod deprecated;
-mod direct;
 pub mod edn;
 mod encoded;
 pub mod etcd;
@@ -37,9 +36,10 @@ mod merge;
 mod outcome;
 pub mod reading;
 mod row;
+mod row_scanner;
 mod sessions;
 mod stream;
-mod suspects;
+mod suspect_fields;
 mod table;
 mod text;
 mod vocabulary;
@@ -54,7 +54,7 @@ use edn::{EdnError, Position};
 use jepsen::RowsError;
 use reading::{EventSink, Metadata, RowError, Rows};
 use row::RowParser;
-use sessions::Notation;
+use sessions::SessionFormat;
 
 /// Number of bytes from which the format is detected: enough for what a logger writes before the first operation.
 const HEAD_BYTES: usize = 1 << 16;
@@ -172,9 +172,9 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if text.lines().any(log::is_operation) {
         return Some(Format::JepsenLog);
     }
-    match Notation::of(&text) {
-        Some(Notation::DbcopJson) => return Some(Format::Json),
-        Some(Notation::Plume | Notation::DbcopText) => return Some(Format::Table),
+    match SessionFormat::of(&text) {
+        Some(SessionFormat::DbcopJson) => return Some(Format::Json),
+        Some(SessionFormat::Plume | SessionFormat::DbcopText) => return Some(Format::Table),
         None => {}
     }
     // Comments, a Markdown fence, a title and log lines may precede the first row.
@@ -187,7 +187,7 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
             return Some(Format::Table);
         }
         if !is_comment(line) {
-            let format = if is_first { of_data(rest) } else { None };
+            let format = if is_first { detect_edn_or_json(rest) } else { None };
             if format.is_some() {
                 return format;
             }
@@ -196,7 +196,7 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
                 .iter()
                 .filter_map(|begin| line.find(begin))
                 .min();
-            if let Some(format) = begins.and_then(|begins| of_data(&rest[begins..])) {
+            if let Some(format) = begins.and_then(|begins| detect_edn_or_json(&rest[begins..])) {
                 return Some(format);
             }
             is_first = false;
@@ -214,15 +214,17 @@ fn is_comment(line: &str) -> bool {
 }
 
 /// Returns the format of EDN or JSON that begins with this text.
-fn of_data(text: &str) -> Option<Format> {
+fn detect_edn_or_json(text: &str) -> Option<Format> {
     let inside = text.get(1..).unwrap_or_default().trim_start();
     match text.as_bytes().first()? {
         // A map with keys in quotes is JSON, any other is EDN.
-        b'{' if inside.starts_with('"') => of_json(inside),
+        b'{' if inside.starts_with('"') => detect_json_format(inside),
         b'{' | b'(' => Some(Format::Edn),
         b'#' if inside.starts_with(|char: char| char.is_ascii_alphabetic() || char == '_') => Some(Format::Edn),
         b'[' => match inside.strip_prefix('{').map(str::trim_start) {
-            Some(inside) if inside.starts_with('"') => of_json(inside).filter(|format| *format != Format::JsonLines),
+            Some(inside) if inside.starts_with('"') => {
+                detect_json_format(inside).filter(|format| *format != Format::JsonLines)
+            }
             _ => Some(Format::Edn),
         },
         _ => None,
@@ -233,7 +235,7 @@ fn of_data(text: &str) -> Option<Format> {
 const ETCD_MEMBERS: [&str; 6] = ["Txn", "Range", "LeaseGrant", "LeaseRevoke", "Compact", "Defragment"];
 
 /// Returns the format of JSON that begins with this object, given without its opening bracket.
-fn of_json(object: &str) -> Option<Format> {
+fn detect_json_format(object: &str) -> Option<Format> {
     let first = object.split('"').nth(1)?;
     let has = |name: &str| object.contains(&format!("\"{name}\""));
     // A long value may push the rest of the first operation out of the part that is examined.
@@ -275,7 +277,7 @@ pub fn position(path: &Path, seq: Seq) -> Option<Position> {
 }
 
 /// Passes on the events of a foreign history. Other formats have no rows.
-fn each_event(
+fn for_each_event(
     format: Format,
     source: impl BufRead,
     options: &ReadOptions,
@@ -289,7 +291,7 @@ fn each_event(
             Some(parser.finish()?)
         }
         Format::JepsenLog => {
-            log::each_row(source, |row| rows.push(&row))?;
+            log::for_each_row(source, |row| rows.push(&row))?;
             None
         }
         Format::JsonLines | Format::Binary | Format::Etcd => None,
@@ -300,7 +302,7 @@ fn each_event(
         interpretation,
         ..Metadata::default()
     };
-    reading::each_event(rows, options, &mut metadata, each)?;
+    reading::for_each_event(rows, options, &mut metadata, each)?;
     Ok(metadata)
 }
 
@@ -312,7 +314,7 @@ fn read_rows(
     rows: &mut Rows,
 ) -> Result<(), RowsError> {
     match format {
-        Format::Table => table::each_row(source, parser, |row| rows.extend(row)),
+        Format::Table => table::for_each_row(source, parser, |row| rows.extend(row)),
         Format::Json => jepsen::read_into(rows, edn::Reader::json(source), parser),
         _ => jepsen::read_into(rows, edn::Reader::new(source), parser),
     }
@@ -320,7 +322,7 @@ fn read_rows(
 
 impl RowsError {
     /// Adds the path of the file to the error.
-    fn at(self, path: &Path) -> ImportError {
+    fn with_path(self, path: &Path) -> ImportError {
         let path = path.to_owned();
         match self {
             Self::Edn(EdnError::Io(source)) => ImportError::Io { path, source },
@@ -337,7 +339,7 @@ mod tests {
     use crate::operation::pair;
     use crate::value::Value;
 
-    fn imported(text: &[u8]) -> Result<Imported, String> {
+    fn import_bytes(text: &[u8]) -> Result<Imported, String> {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("x");
         std::fs::write(&path, text).expect("writes");
@@ -346,8 +348,8 @@ mod tests {
     }
 
     /// Returns function, input, ending and output of each operation.
-    fn described(text: &str) -> Vec<String> {
-        let imported = imported(text.as_bytes()).expect("a history");
+    fn describe_operations(text: &str) -> Vec<String> {
+        let imported = import_bytes(text.as_bytes()).expect("a history");
         pair(&imported.events)
             .expect("importers pair")
             .iter()
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_recognised_by_their_beginning() {
+    fn detects_format_from_file_start() {
         for (head, format) in [
             (r#"{"format":"tribunal-history","version":1}"#, Some(Format::JsonLines)),
             ("{:process 0, :type :invoke}", Some(Format::Edn)),
@@ -398,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_of_jepsen_become_ours() {
+    fn imports_jepsen_operations() {
         let text = "[{:process 0, :type :invoke, :f :write, :value 3}
             {:process :nemesis, :type :info, :f :start, :value nil}
             {:process 1, :type :invoke, :f :cas, :value [3 4]}
@@ -411,7 +413,7 @@ mod tests {
             {:process 4, :type :invoke, :f :write, :value 9}
             {:process 4, :type :info, :f :write, :value 9, :error [:timeout]}]";
         assert_eq!(
-            described(text),
+            describe_operations(text),
             [
                 "write {value 3} Ok nil",
                 "cas {expect 3, value 4} Fail nil",
@@ -421,19 +423,19 @@ mod tests {
             ]
         );
         assert_eq!(
-            imported(text.as_bytes()).expect("reads").specification,
+            import_bytes(text.as_bytes()).expect("reads").specification,
             Some("cas-register")
         );
     }
 
     #[test]
-    fn independent_tuples_and_keys_name_the_object() {
+    fn imports_keys_from_independent_tuples_and_key_fields() {
         let tuples = "{:process 0, :type :invoke, :f :read, :value [:r nil]}
             {:process 0, :type :ok, :f :read, :value [:r 5]}
             {:process 0, :type :invoke, :f :cas, :value [:r [5 6]]}
             {:process 0, :type :ok, :f :cas, :value [:r [5 6]]}";
         assert_eq!(
-            described(tuples),
+            describe_operations(tuples),
             [
                 "read {key :r} Ok 5",
                 "cas {expect 5, key :r, value 6} Ok {swapped true}"
@@ -444,14 +446,14 @@ mod tests {
             {:process 0, :type :invoke, :f :get, :key \"7\", :value nil}
             {:process 0, :type :ok, :f :get, :key \"7\", :value \"x\"}";
         assert_eq!(
-            described(keys),
+            describe_operations(keys),
             [r#"append {key "7", value x} Ok nil"#, r#"get {key "7"} Ok x"#]
         );
-        assert_eq!(imported(keys.as_bytes()).expect("reads").specification, Some("kv"));
+        assert_eq!(import_bytes(keys.as_bytes()).expect("reads").specification, Some("kv"));
     }
 
     #[test]
-    fn old_and_converted_rows_are_read_as_well() {
+    fn imports_legacy_and_converted_rows() {
         let expected = ["read nil Ok 3", "cas {expect 3, value 4} Info nil"];
         for text in [
             "; a row is a vector, as in Knossos' first histories\n\
@@ -461,17 +463,17 @@ mod tests {
               {:process \"70\" :type \"ok\" :f \"read\" :value 3}
               {:process \"71\" :type \"invoke\" :f \"cas\" :value [3 4]}]",
         ] {
-            assert_eq!(described(text), expected, "{text}");
+            assert_eq!(describe_operations(text), expected, "{text}");
         }
     }
 
     #[test]
-    fn operations_without_a_process_are_of_one_client() {
+    fn operations_without_process_share_one_client() {
         let text = "{:index 2 :type :invoke, :value [[:append 255 8] [:r 253]]}
             {:index 3 :type :ok,     :value [[:append 255 8] [:r 253 [1 3]]]}
             {:index 4 :type :invoke, :value [[:r 255]]}";
         assert_eq!(
-            described(text),
+            describe_operations(text),
             [
                 "txn {value [[:append 255 8] [:r 253 nil]]} Ok [[:append 255 8] [:r 253 [1 3]]]",
                 "txn {value [[:r 255 nil]]} Info nil",
@@ -480,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_found_again_in_its_file() {
+    fn finds_file_position_of_event() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("x");
         let rows = "; c\n[{:process :nemesis, :type :info, :f :start}\n  {:process 0, :type :invoke, :f :read}]";
@@ -493,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_behind_a_value_in_a_log_is_free_text() {
+    fn log_line_may_have_text_after_value() {
         let text = "INFO  jepsen.core - Test started\n\
             INFO  jepsen.util - 0\t:invoke\t:cas\t[3 0]\n\
             INFO  jepsen.util - :nemesis\t:info\t:start\tnil\n\
@@ -510,8 +512,8 @@ mod tests {
             "write {value 2} Info nil",
             "write {value 3} Info nil",
         ];
-        assert_eq!(described(text), expected);
-        let events = imported(text.as_bytes()).expect("reads").events;
+        assert_eq!(describe_operations(text), expected);
+        let events = import_bytes(text.as_bytes()).expect("reads").events;
         let operations = pair(&events).expect("pairs");
         let causes = operations.iter().filter_map(|operation| operation.cause.as_ref());
         assert_eq!(
@@ -529,14 +531,14 @@ mod tests {
     fn times_and_nodes_are_kept_where_all_rows_have_them() {
         let text = "{:process 0, :type :invoke, :f :read, :value nil, :time 70, :node \"n2\"}
             {:process 0, :type :ok, :f :read, :value 1, :time 90}";
-        let events = imported(text.as_bytes()).expect("reads").events;
+        let events = import_bytes(text.as_bytes()).expect("reads").events;
         assert_eq!(events.iter().map(Event::time_ns).collect::<Vec<_>>(), [70, 90]);
         assert_eq!(pair(&events).expect("pairs")[0].node.to_string(), "n2");
         assert_eq!(pair(&events).expect("pairs")[0].output, Value::Int(1));
     }
 
     #[test]
-    fn contradictions_are_named_with_line_and_column() {
+    fn inconsistent_rows_are_reported_with_line_and_column() {
         let invoke = "{:process 0, :type :invoke, :f :read, :value nil}\n";
         for (text, expected) in [
             (
@@ -593,31 +595,31 @@ mod tests {
                 "x:1:18: expected a value after :read",
             ),
         ] {
-            let error = imported(text.as_bytes()).expect_err(&text);
+            let error = import_bytes(text.as_bytes()).expect_err(&text);
             assert_eq!(error.lines().next(), Some(expected), "{text}");
         }
         assert!(
-            imported(b"hello")
+            import_bytes(b"hello")
                 .expect_err("garbage")
                 .starts_with("x:1: not a history in a supported format: expected")
         );
     }
 
     #[test]
-    fn compressed_histories_are_read_as_well() {
+    fn imports_compressed_histories() {
         use std::io::Write as _;
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         encoder
             .write_all(b"{:process 0, :type :invoke, :f :read, :value nil}")
             .expect("a vector takes everything");
         let bytes = encoder.finish().expect("a vector takes everything");
-        assert_eq!(imported(&bytes).expect("reads").events.len(), 1);
+        assert_eq!(import_bytes(&bytes).expect("reads").events.len(), 1);
     }
 
     proptest::proptest! {
         /// Any file is read or rejected with its name; above all, histories with something changed, cut or moved.
         #[test]
-        fn no_file_breaks_the_importers(
+        fn importers_never_panic(
             seed in 0usize..3,
             changes in proptest::collection::vec((0usize..400, proptest::prelude::any::<u8>()), 0..6),
             cut in 0usize..500,
@@ -634,7 +636,7 @@ mod tests {
             }
             bytes.truncate(cut.max(1));
             bytes.extend(garbage);
-            if let Err(error) = imported(&bytes) {
+            if let Err(error) = import_bytes(&bytes) {
                 proptest::prop_assert!(error.starts_with("x:") || error.starts_with("cannot read x"), "{error}");
             }
         }

@@ -1,9 +1,9 @@
 //! Outcomes of operations, in the words, flags and status codes of many tools.
 //!
 //! A row may have several [`Signal`]s: a type, a status, an error, boolean flags. Each has a [`Meaning`], from the
-//! user's mapping or from the words below, and the one with the greatest [`Weight`] decides. Only Jepsen's `fail` and a
-//! few synonyms mean that an operation certainly did not happen. Any other error leaves the outcome unknown. A signal
-//! that could mean something else is recorded as an [`Ambiguity`].
+//! user's mapping or from the words below, and the one with the greatest [`Precedence`] decides. Only Jepsen's `fail`
+//! and a few synonyms mean that an operation certainly did not happen. Any other error leaves the outcome unknown. A
+//! signal that could mean something else is recorded as an [`Ambiguity`].
 
 mod combined;
 
@@ -11,12 +11,12 @@ use std::collections::BTreeSet;
 
 use self::combined::CombinedOutcome;
 use super::edn::{Edn, Position};
-use super::fields::{Field, FieldId, FieldTable, Scope};
+use super::fields::{Field, FieldId, FieldScope, FieldTable};
 use super::functions::Function;
 use super::interpretation::{Ambiguity, Entry};
 use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_names};
-use super::reading::{is_write, word};
-use super::vocabulary::normalized;
+use super::reading::{is_write, mapping_entry_name};
+use super::vocabulary::normalize_name;
 
 /// The meaning of a word for an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(super) struct Signal {
 
 /// The precedence of a signal over the others in its row, from lowest to highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Weight {
+enum Precedence {
     /// No error, or a word such as `done`. The operation succeeded if it has an end.
     NoError,
     /// A flag such as `Found: false`, which Go also writes for a call that failed.
@@ -94,7 +94,7 @@ enum Weight {
 }
 
 /// Returns the meaning of a word that is recognized in any field.
-pub(super) fn known_word(said: &Edn) -> Option<Meaning> {
+pub(super) fn known_word_meaning(said: &Edn) -> Option<Meaning> {
     let meaning = |word: &str| {
         Some(match word {
             "invoke" | "invocation" | "call" | "begin" | "start" | "request" => Meaning::Invoke,
@@ -107,14 +107,14 @@ pub(super) fn known_word(said: &Edn) -> Option<Meaning> {
         })
     };
     match said {
-        Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&trimmed(word))),
+        Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&trim_word(word))),
         Edn::Bool(true) => Some(Meaning::Ok),
         Edn::Bool(false) => Some(Meaning::Info),
         _ => None,
     }
 }
 
-fn trimmed(word: &str) -> String {
+fn trim_word(word: &str) -> String {
     word.trim_matches(|char: char| !char.is_alphanumeric())
         .to_ascii_lowercase()
 }
@@ -162,7 +162,7 @@ fn status_code(said: &Edn) -> Option<i64> {
         Edn::Int(code) => Some(*code),
         Edn::Keyword(text) | Edn::Text(text) | Edn::Other(text) => {
             // A data frame writes the codes in a column with gaps as 404.0.
-            let text = trimmed(text.strip_suffix(".0").unwrap_or(text));
+            let text = trim_word(text.strip_suffix(".0").unwrap_or(text));
             text.split([' ', ':'])
                 .find(|word| !word.starts_with("http"))?
                 .parse()
@@ -173,40 +173,43 @@ fn status_code(said: &Edn) -> Option<i64> {
 }
 
 fn is_success(said: &Edn) -> bool {
-    status_code(said).is_some_and(|code| (200..=204).contains(&code)) || is_one_of(SUCCESSES, &trimmed(&word(said)))
+    status_code(said).is_some_and(|code| (200..=204).contains(&code))
+        || is_one_of(SUCCESSES, &trim_word(&mapping_entry_name(said)))
 }
 
 /// Returns true if a value looks like an error message or an error code.
 pub(super) fn is_error(said: &Edn) -> bool {
     status_code(said).is_some_and(|code| code < 0 || HTTP_ERRORS.contains(&code))
-        || contains_any(ERRORS, &word(said).to_ascii_lowercase())
+        || contains_any(ERRORS, &mapping_entry_name(said).to_ascii_lowercase())
 }
 
 /// Returns the part of a message that says that the request may still have taken effect.
-pub(super) fn doubt_in(message: &str) -> Option<&'static str> {
+pub(super) fn find_indeterminate_phrase(message: &str) -> Option<&'static str> {
     const DOUBTS: &str = "timeout timedout deadline indeterminate ambiguous uncertain doubt maybe connectionreset connectionlost brokenpipe";
     const WHOLE_WORDS: [&str; 3] = ["unknown", "info", "eof"];
 
-    let text = normalized(message);
+    let text = normalize_name(message);
     let part = DOUBTS.split(' ').find(|part| text.contains(part));
     part.or_else(|| WHOLE_WORDS.into_iter().find(|word| *word == text))
 }
 
 /// Returns true if a value says that an operation succeeded, or that there was no error.
-pub(super) fn is_harmless(said: &Edn) -> bool {
-    is_success(said) || known_word(said) == Some(Meaning::Ok) || is_one_of(NO_ERRORS, &normalized(&word(said)))
+pub(super) fn indicates_no_error(said: &Edn) -> bool {
+    is_success(said)
+        || known_word_meaning(said) == Some(Meaning::Ok)
+        || is_one_of(NO_ERRORS, &normalize_name(&mapping_entry_name(said)))
 }
 
 /// Like [`is_error`], for a value that is known to be a status or an error.
-fn is_usual_error(said: &Edn) -> bool {
+fn is_error_status(said: &Edn) -> bool {
     is_error(said)
         || status_code(said).is_some_and(|code| (500..600).contains(&code))
-        || contains_any(ERRORS_IN_MESSAGES, &word(said).to_ascii_lowercase())
+        || contains_any(ERRORS_IN_MESSAGES, &mapping_entry_name(said).to_ascii_lowercase())
 }
 
 /// Returns true if a value says that the key does not exist.
 pub(super) fn is_not_found(said: &Edn) -> bool {
-    let text = normalized(&word(said));
+    let text = normalize_name(&mapping_entry_name(said));
     let rest = NOT_FOUND_PREFIXES
         .iter()
         .fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
@@ -215,17 +218,17 @@ pub(super) fn is_not_found(said: &Edn) -> bool {
 
 /// Like [`is_not_found`], for a text that could also be a value.
 pub(super) fn is_not_found_phrase(text: &str) -> bool {
-    let text = normalized(text);
+    let text = normalize_name(text);
     is_one_of("notfound errnotfound", &text) || is_one_of(NOT_FOUND_PHRASES, &text)
 }
 
 fn may_be_not_found(said: &Edn) -> bool {
-    let text = normalized(&word(said));
+    let text = normalize_name(&mapping_entry_name(said));
     contains_any(MAYBE_NOT_FOUND, &text) && !contains_any(INFRASTRUCTURE, &text)
 }
 
 /// Returns the meaning of a flag with a known name: the value that says something, and what it says.
-fn known_flag(field: &Field) -> Option<(bool, Meaning)> {
+fn known_flag_meaning(field: &Field) -> Option<(bool, Meaning)> {
     Some(match field.normalized.as_str() {
         "found" | "exists" | "exist" | "present" | "hasvalue" => (false, Meaning::Absent),
         "notfound" | "missing" | "absent" | "empty" | "isnil" => (true, Meaning::Absent),
@@ -239,50 +242,50 @@ fn known_flag(field: &Field) -> Option<(bool, Meaning)> {
 #[derive(Clone, Copy, Debug)]
 struct WeightedMeaning {
     meaning: Meaning,
-    weight: Weight,
+    weight: Precedence,
     is_stated: bool,
 }
 
 impl Signal {
     /// Returns the meaning that the mapping gives the signal.
-    pub fn stated(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<Meaning> {
+    pub fn mapped_meaning(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<Meaning> {
         mapping.outcome_of(function, &fields[self.field].path, &self.word)
     }
 
     /// Returns its meaning for a function; `None` if it says nothing about the outcome.
     fn weighted_meaning(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
-        let stated = self.stated(&function.name, fields, mapping);
-        let known = || known_word(&self.word).filter(|_| self.source <= Source::Outcome);
+        let stated = self.mapped_meaning(&function.name, fields, mapping);
+        let known = || known_word_meaning(&self.word).filter(|_| self.source <= Source::Outcome);
         let (meaning, weight) = match (stated.or_else(known), self.source) {
             (Some(Meaning::Invoke | Meaning::Return), _) => return None,
-            (Some(Meaning::Ok), Source::Type | Source::Outcome) if known_word(&self.word).is_some() => {
-                (Meaning::Ok, Weight::Success)
+            (Some(Meaning::Ok), Source::Type | Source::Outcome) if known_word_meaning(&self.word).is_some() => {
+                (Meaning::Ok, Precedence::Success)
             }
-            (Some(Meaning::Ok), _) => (Meaning::Ok, Weight::NoError),
-            (Some(Meaning::Absent), Source::Flag) => (Meaning::Absent, Weight::AbsentFlag),
-            (Some(Meaning::Absent), _) => (Meaning::Absent, Weight::NotFound),
-            (Some(Meaning::Fail), _) if stated.is_some() => (Meaning::Fail, Weight::StatedFailure),
-            (Some(meaning), _) if self.word == Edn::Bool(false) => (meaning, Weight::False),
-            (Some(meaning), _) => (meaning, Weight::Failure),
-            (None, Source::Flag) => match known_flag(&fields[self.field])? {
-                (value, _) if self.word != Edn::Bool(value) => (Meaning::Ok, Weight::NoError),
-                (_, Meaning::Absent) => (Meaning::Absent, Weight::AbsentFlag),
-                (true, meaning) => (meaning, Weight::Failure),
-                (false, meaning) if function.usual == "cas" => (meaning, Weight::False),
+            (Some(Meaning::Ok), _) => (Meaning::Ok, Precedence::NoError),
+            (Some(Meaning::Absent), Source::Flag) => (Meaning::Absent, Precedence::AbsentFlag),
+            (Some(Meaning::Absent), _) => (Meaning::Absent, Precedence::NotFound),
+            (Some(Meaning::Fail), _) if stated.is_some() => (Meaning::Fail, Precedence::StatedFailure),
+            (Some(meaning), _) if self.word == Edn::Bool(false) => (meaning, Precedence::False),
+            (Some(meaning), _) => (meaning, Precedence::Failure),
+            (None, Source::Flag) => match known_flag_meaning(&fields[self.field])? {
+                (value, _) if self.word != Edn::Bool(value) => (Meaning::Ok, Precedence::NoError),
+                (_, Meaning::Absent) => (Meaning::Absent, Precedence::AbsentFlag),
+                (true, meaning) => (meaning, Precedence::Failure),
+                (false, meaning) if function.usual == "cas" => (meaning, Precedence::False),
                 (false, _) => return None,
             },
-            (None, _) if is_not_found(&self.word) => (Meaning::Absent, Weight::NotFound),
+            (None, _) if is_not_found(&self.word) => (Meaning::Absent, Precedence::NotFound),
             (None, Source::Type) => return None,
-            (None, Source::Outcome) if is_success(&self.word) => (Meaning::Ok, Weight::NoError),
-            (None, Source::Error) if self.is_no_error() => (Meaning::Ok, Weight::NoError),
-            (None, _) => (Meaning::Info, Weight::Message),
+            (None, Source::Outcome) if is_success(&self.word) => (Meaning::Ok, Precedence::NoError),
+            (None, Source::Error) if self.is_no_error() => (Meaning::Ok, Precedence::NoError),
+            (None, _) => (Meaning::Info, Precedence::Message),
         };
         let (meaning, weight) = match meaning {
             // Go writes the flag for every function, but only reads set it.
-            Meaning::Absent if weight == Weight::AbsentFlag && is_write(function.usual) => return None,
+            Meaning::Absent if weight == Precedence::AbsentFlag && is_write(function.usual) => return None,
             // Only for a delete is it clear what a missing key leaves behind.
             Meaning::Absent if is_write(function.usual) && function.usual != "delete" || function.usual == "txn" => {
-                (Meaning::Info, Weight::Message)
+                (Meaning::Info, Precedence::Message)
             }
             _ => (meaning, weight),
         };
@@ -295,13 +298,13 @@ impl Signal {
     }
 
     fn is_no_error(&self) -> bool {
-        let text = normalized(&word(&self.word));
+        let text = normalize_name(&mapping_entry_name(&self.word));
         text.is_empty() && !matches!(self.word, Edn::Map(_)) || is_one_of(NO_ERRORS, &text)
     }
 
     /// Returns the name of its entry in a mapping. Booleans, numbers and empty cells mean nothing without their field.
     fn entry_name(&self, fields: &FieldTable) -> String {
-        match word(&self.word) {
+        match mapping_entry_name(&self.word) {
             word if matches!(self.word, Edn::Text(_) | Edn::Keyword(_)) && !word.is_empty() => word,
             word => format!("{}={word}", fields[self.field].path),
         }
@@ -313,7 +316,7 @@ const CASES_MAX: usize = 64;
 
 /// A combination of a function and signals, which always has the same outcome.
 #[derive(Debug)]
-struct Case {
+struct OutcomeCase {
     function: Function,
     signals: Vec<Signal>,
     meanings: Vec<Option<WeightedMeaning>>,
@@ -339,7 +342,7 @@ pub(super) struct ResolvedOutcome {
 /// Determines the outcomes of a file's operations, and records how it did.
 #[derive(Debug, Default)]
 pub(super) struct OutcomeTable {
-    cases: Vec<Case>,
+    cases: Vec<OutcomeCase>,
     /// The functions that succeeded at least once.
     succeeded: BTreeSet<String>,
     /// The questions of the cases that were evicted. One covers all unclear errors of a function.
@@ -358,25 +361,27 @@ impl OutcomeTable {
         fields: &FieldTable,
         mapping: &Mapping,
     ) -> ResolvedOutcome {
-        let is_it = |case: &Case| case.signals == signals && case.function.name == function.name;
+        let is_it = |case: &OutcomeCase| case.signals == signals && case.function.name == function.name;
         let index = self.cases.iter().position(is_it).unwrap_or_else(|| {
-            let case = Case::new(at, function, signals, fields, mapping);
+            let case = OutcomeCase::new(at, function, signals, fields, mapping);
             self.record_matches(&function.name, &case.signals, fields, mapping);
             self.matched
                 .extend(case.combined.iter().map(|combined| combined.name.clone()));
 
             // Messages may contain addresses or IDs. If they fill the table, keep the cases that raise questions.
             if self.cases.len() >= CASES_MAX {
-                let is_plain = |case: &Case| {
-                    case.count == 1 && case.conflict().is_none() && case.alternatives(fields, true, true).is_empty()
+                let is_plain = |case: &OutcomeCase| {
+                    case.count == 1
+                        && case.conflict_ambiguity().is_none()
+                        && case.alternatives(fields, true, true).is_empty()
                 };
                 let rarest = || (0..self.cases.len()).min_by_key(|index| self.cases[*index].count);
                 let index = self.cases.iter().rposition(is_plain).or_else(rarest);
                 let evicted = self.cases.remove(index.unwrap_or_default());
-                self.keep_question(&evicted, fields);
+                self.keep_evicted_ambiguity(&evicted, fields);
 
                 // The summary counts all errors under the default together.
-                let entry = |case: &Case| case.combined.as_ref().map(|combined| combined.name.clone());
+                let entry = |case: &OutcomeCase| case.combined.as_ref().map(|combined| combined.name.clone());
                 if evicted.combined.is_some()
                     && let Some(same) = self.cases.iter_mut().find(|other| entry(other) == entry(&evicted))
                 {
@@ -401,11 +406,12 @@ impl OutcomeTable {
         };
         let causes = case.signals.iter().zip(&case.meanings).filter(is_cause);
         // A word such as "fail" only repeats the outcome.
-        let cause = causes.filter(|(signal, _)| signal.source >= Source::Error || known_word(&signal.word).is_none());
+        let cause =
+            causes.filter(|(signal, _)| signal.source >= Source::Error || known_word_meaning(&signal.word).is_none());
         let cause = cause.min_by_key(|(signal, _)| signal.source != Source::Error);
         ResolvedOutcome {
             meaning: case.meaning(),
-            is_explicit: weight > Some(Weight::AbsentFlag),
+            is_explicit: weight > Some(Precedence::AbsentFlag),
             cause: cause.map(|(signal, _)| match signal.word {
                 Edn::Bool(_) => Edn::Other(signal.entry_name(fields)),
                 _ => signal.word.clone(),
@@ -414,9 +420,9 @@ impl OutcomeTable {
     }
 
     /// Keeps the question that an evicted case raises, in a form that does not depend on its exact message.
-    fn keep_question(&mut self, case: &Case, fields: &FieldTable) {
+    fn keep_evicted_ambiguity(&mut self, case: &OutcomeCase, fields: &FieldTable) {
         let function = &case.function.name;
-        let question = case.conflict().or_else(|| {
+        let question = case.conflict_ambiguity().or_else(|| {
             let (_, alternatives) = case.alternatives(fields, true, true).pop()?;
             Some(Ambiguity {
                 at: case.first,
@@ -438,7 +444,7 @@ impl OutcomeTable {
 
     /// Records the entries of the mapping that match these signals.
     pub fn record_matches(&mut self, function: &str, signals: &[Signal], fields: &FieldTable, mapping: &Mapping) {
-        if self.unmatched(mapping).next().is_none() {
+        if self.unmatched_mapping_entries(mapping).next().is_none() {
             return;
         }
         let names = signals
@@ -449,14 +455,14 @@ impl OutcomeTable {
     }
 
     /// Returns the entries of the mapping that matched no signal. A default need not match any.
-    pub fn unmatched<'a>(&self, mapping: &'a Mapping) -> impl Iterator<Item = &'a str> {
+    pub fn unmatched_mapping_entries<'a>(&self, mapping: &'a Mapping) -> impl Iterator<Item = &'a str> {
         mapping
             .names(Section::Outcomes)
             .filter(|name| *name != OTHER_ERRORS && !self.matched.contains(*name))
     }
 
     /// Returns true if a case is one of the many rare errors that a single question covers.
-    fn is_in_overflow(&self, case: &Case, fields: &FieldTable) -> bool {
+    fn is_in_overflow(&self, case: &OutcomeCase, fields: &FieldTable) -> bool {
         let name = format!("{}: {OTHER_ERRORS}", case.function.name);
         case.count == 1
             && self.overflow.iter().any(|question| question.name == name)
@@ -472,7 +478,7 @@ impl OutcomeTable {
             };
             let mut name = signal.entry_name(fields);
             let meaning = case.meaning().name();
-            let differs = |other: &Case| {
+            let differs = |other: &OutcomeCase| {
                 let is_same_word = |index: usize| other.signals[index].entry_name(fields) == name;
                 other.combined.is_none()
                     && other.meaning() != case.meaning()
@@ -515,7 +521,7 @@ impl OutcomeTable {
         let mut ambiguities: Vec<Ambiguity> = self.overflow.clone();
         for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
             let conflict = case
-                .conflict()
+                .conflict_ambiguity()
                 .filter(|new| ambiguities.iter().all(|old| old.name != new.name));
             ambiguities.extend(conflict);
 
@@ -523,7 +529,7 @@ impl OutcomeTable {
             let has_succeeded = self.succeeded.contains(function);
             let mut found = case.alternatives(fields, has_succeeded, case.has_empty_output);
             found.extend(self.varying_flags(case, fields).map(|signal| {
-                let may_be_fail = is_write(case.function.usual) && fields[signal.field].scope == Scope::Output;
+                let may_be_fail = is_write(case.function.usual) && fields[signal.field].scope == FieldScope::Output;
                 (
                     signal,
                     [Meaning::Info]
@@ -558,7 +564,7 @@ impl OutcomeTable {
     }
 
     /// Returns the unknown flags of a successful operation that may say that it did not succeed.
-    fn varying_flags<'a>(&'a self, case: &'a Case, fields: &'a FieldTable) -> impl Iterator<Item = &'a Signal> {
+    fn varying_flags<'a>(&'a self, case: &'a OutcomeCase, fields: &'a FieldTable) -> impl Iterator<Item = &'a Signal> {
         let is_write = is_write(case.function.usual);
         let varies = move |flag: &Signal| {
             let others = self
@@ -567,12 +573,13 @@ impl OutcomeTable {
                 .filter(|other| !is_write || other.function.name == case.function.name);
             // If the mapping declares the other value a failure, this one is success.
             let mut successful = others.filter(|other| other.meaning() == Meaning::Ok);
-            let differs = |other: &Case| match other.signals.iter().find(|signal| signal.field == flag.field) {
+            let differs = |other: &OutcomeCase| match other.signals.iter().find(|signal| signal.field == flag.field) {
                 Some(signal) => signal.word != flag.word,
                 // Go's `omitempty` writes a flag only where it is set.
                 None => other.function.name == case.function.name,
             };
-            successful.any(differs) || flag.word == Edn::Bool(true) && doubt_in(&fields[flag.field].path).is_some()
+            successful.any(differs)
+                || flag.word == Edn::Bool(true) && find_indeterminate_phrase(&fields[flag.field].path).is_some()
         };
         // A read that returned a value did succeed.
         let is_doubtful = case.meaning() == Meaning::Ok && (is_write || case.has_empty_output);
@@ -581,13 +588,13 @@ impl OutcomeTable {
             is_doubtful
                 && signal.source == Source::Flag
                 && weighted.is_none()
-                && known_flag(&fields[signal.field]).is_none()
+                && known_flag_meaning(&fields[signal.field]).is_none()
         });
         unknown.map(|(signal, _)| signal).filter(move |signal| varies(signal))
     }
 }
 
-impl Case {
+impl OutcomeCase {
     fn new(first: Position, function: &Function, signals: Vec<Signal>, fields: &FieldTable, mapping: &Mapping) -> Self {
         let meanings: Vec<_> = signals
             .iter()
@@ -600,7 +607,7 @@ impl Case {
         };
         // Of equal weights the first counts, and `max_by_key` returns the last.
         let heaviest = weighed().max_by_key(|(index, weighted)| (weighted.weight, std::cmp::Reverse(*index)));
-        let absent = weighed().find(|(_, weighted)| weighted.weight == Weight::AbsentFlag);
+        let absent = weighed().find(|(_, weighted)| weighted.weight == Precedence::AbsentFlag);
         let decisive = match heaviest {
             Some((_, weighted)) if weighted.meaning == Meaning::Ok => absent.or(heaviest),
             _ => heaviest,
@@ -615,7 +622,7 @@ impl Case {
             count: 0,
             has_empty_output: false,
         };
-        case.combined = case.combine(fields, mapping);
+        case.combined = case.combine_signals(fields, mapping);
         case
     }
 
@@ -654,13 +661,13 @@ impl Case {
         let field = &fields[signal.field];
         let (may_be_ok, may_be_absent, may_be_fail) = match (weighted.weight, &signal.word) {
             _ if weighted.is_stated => (false, false, false),
-            (Weight::False, _) => {
+            (Precedence::False, _) => {
                 // Go's `ok` has many meanings, and is false wherever it was not set.
-                let is_go =
-                    field.scope == Scope::Output || ["ok", "swapped", "output"].contains(&field.normalized.as_str());
+                let is_go = field.scope == FieldScope::Output
+                    || ["ok", "swapped", "output"].contains(&field.normalized.as_str());
                 let mut weights = others.filter_map(|(_, weighted)| weighted.map(|weighted| weighted.weight));
-                let is_unexplained = is_go && !weights.clone().any(|weight| weight == Weight::Message);
-                let has_absent_flag = weights.any(|weight| weight == Weight::AbsentFlag);
+                let is_unexplained = is_go && !weights.clone().any(|weight| weight == Precedence::Message);
+                let has_absent_flag = weights.any(|weight| weight == Precedence::AbsentFlag);
                 let is_cas = self.function.usual == "cas";
                 let may_be_absent = has_empty_output && !(has_absent_flag && has_succeeded);
                 (
@@ -669,9 +676,9 @@ impl Case {
                     is_unexplained && is_cas,
                 )
             }
-            (Weight::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
-            (Weight::Message, Edn::Nil) => (!has_succeeded, false, false),
-            (Weight::Message, word) if !is_usual_error(word) && !is_not_found(word) => match signal.source {
+            (Precedence::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
+            (Precedence::Message, Edn::Nil) => (!has_succeeded, false, false),
+            (Precedence::Message, word) if !is_error_status(word) && !is_not_found(word) => match signal.source {
                 Source::Error => (
                     matches!(word, Edn::Int(_)) && !has_succeeded,
                     *word != Edn::Bool(true),

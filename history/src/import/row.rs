@@ -4,21 +4,24 @@
 //! times, or no operation at all: a phase, a marker, a log line. Three tables give it meaning, each from the user's
 //! mapping first and from the usual words second: [`super::fields`], [`super::functions`] and [`super::outcome`].
 
+mod fast_path;
 mod summary;
 
-use super::clock::{Clock, Moment};
+use super::clock::{Clock, RecordedTime};
 use super::edn::{Edn, Position};
-use super::fields::{Cells, FieldId, FieldTable, Scope, is_zero};
-use super::functions::{Function, FunctionTable, is_function};
+use super::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
+use super::functions::{Function, FunctionTable, is_builtin_function};
 use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
-use super::outcome::{Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, is_not_found_phrase, known_word};
-use super::reading::{
-    LOG_FUNCTIONS, Row, RowError, Who, has_key, is_transaction, is_write, needs_input, request, row_error, shortened,
-    with_whole_steps, word,
+use super::outcome::{
+    Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, is_not_found_phrase, known_word_meaning,
 };
-use super::suspects::SuspectTable;
-use super::vocabulary::{Role, normalized};
+use super::reading::{
+    Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
+    row_error, strip_read_results,
+};
+use super::suspect_fields::SuspectTable;
+use super::vocabulary::{Role, normalize_name};
 use crate::event::Ending;
 use crate::operation::SESSION_FIELD;
 
@@ -129,30 +132,30 @@ impl<'a> RowParser<'a> {
     /// Reads a row.
     pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
         let at = at.in_file(self.file);
-        let mut pairs = pairs_of(at, row)?;
+        let mut pairs = row_fields(at, row)?;
         let session = pairs
             .extract_if(
                 ..,
                 |(name, _)| matches!(name, Edn::Keyword(name) if name == SESSION_FIELD),
             )
             .next();
-        let session = session.and_then(|(_, process)| whole_number(&process)?.try_into().ok());
+        let session = session.and_then(|(_, process)| as_integer(&process)?.try_into().ok());
 
-        let mut cells = self.fields.cells(at, pairs, self.options)?;
+        let mut cells = self.fields.cells_by_role(at, pairs, self.options)?;
         let who = match cells.get(Role::Client) {
             None => Who::Nobody,
             Some(client) => Who::of(client).ok_or_else(|| RowError {
                 at,
-                what: format!("expected a number or a name as :process, found {}", shortened(client)),
+                what: format!("expected a number or a name as :process, found {}", abbreviate(client)),
             })?,
         };
         let row_type = self.row_type(&cells);
         let is_whole = row_type != Some(Meaning::Invoke) && cells.start.is_some();
         if !self.is_operation(&mut cells, &who, row_type, is_whole) {
-            return self.skip(at, &cells);
+            return self.skip_row(at, &cells);
         }
         self.operations += 1;
-        let Some(function) = self.function(at, &mut cells, &who)? else {
+        let Some(function) = self.parse_function(at, &mut cells, &who)? else {
             return Ok(ParsedRow::default());
         };
         self.outcomes
@@ -166,7 +169,7 @@ impl<'a> RowParser<'a> {
             function: String::new(),
             value: Edn::Nil,
             key: cells.take(Role::Key),
-            index: cells.get(Role::Index).and_then(whole_number),
+            index: cells.get(Role::Index).and_then(as_integer),
             time_ns: None,
             node: match cells.get(Role::Node) {
                 Some(Edn::Text(name) | Edn::Keyword(name)) => name.parse().ok(),
@@ -175,12 +178,12 @@ impl<'a> RowParser<'a> {
             error: None,
         };
         let parsed = match (cells.start.filter(|_| is_whole), row_type) {
-            (Some(start), _) => self.whole(row, function, start, &mut cells)?,
+            (Some(start), _) => self.parse_operation_row(row, function, start, &mut cells)?,
             (None, _) if cells.end.is_some() && (row_type.is_none() || self.first_whole.is_some()) => {
                 return self.reject(at, &cells, "the operation has no start time");
             }
             (None, Some(row_type)) => {
-                self.part(&mut row, &function, row_type, &mut cells)?;
+                self.parse_event_row(&mut row, &function, row_type, &mut cells)?;
                 let moment = cells.time.or(cells.start).or(cells.end);
                 row.function = function.name;
                 row.time_ns = moment.map(|moment| moment.ns);
@@ -193,12 +196,12 @@ impl<'a> RowParser<'a> {
             }
             (None, None) => {
                 let found = cells.signals.iter().find(|signal| signal.source == Source::Type);
-                let found = found.map_or_else(|| "none".to_owned(), |signal| shortened(&signal.word));
+                let found = found.map_or_else(|| "none".to_owned(), |signal| abbreviate(&signal.word));
                 let expected = "expected :invoke, :ok, :fail or :info as :type";
                 return self.reject(at, &cells, &format!("{expected}, found {found}"));
             }
         };
-        self.record(at, &parsed, &cells)?;
+        self.record_row(at, &parsed, &cells)?;
         if let Some((last, _)) = parsed.rows.last().filter(|(row, _)| row.who != Who::Nemesis) {
             self.suspects.record(last, usual_function, &cells, &self.fields);
         }
@@ -206,10 +209,10 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns whether the row is an invocation or a completion, if a word in it says so.
-    fn row_type(&self, cells: &Cells) -> Option<Meaning> {
+    fn row_type(&self, cells: &RowCells) -> Option<Meaning> {
         let meaning = |signal: &Signal| {
-            let stated = signal.stated("", &self.fields, &self.options.mapping);
-            stated.or_else(|| known_word(&signal.word))
+            let stated = signal.mapped_meaning("", &self.fields, &self.options.mapping);
+            stated.or_else(|| known_word_meaning(&signal.word))
         };
         let signals = cells.signals.iter().filter(|signal| signal.source <= Source::Outcome);
         let in_result = || cells.get(Role::Result).and_then(outcome_word);
@@ -221,7 +224,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns true if the row belongs to an operation, or to an action of the nemesis.
-    fn is_operation(&mut self, cells: &mut Cells, who: &Who, row_type: Option<Meaning>, is_whole: bool) -> bool {
+    fn is_operation(&mut self, cells: &mut RowCells, who: &Who, row_type: Option<Meaning>, is_whole: bool) -> bool {
         let has_ends = row_type.is_some() || is_whole;
         if cells.get(Role::Function).is_none() {
             // The type may be the function: {"client": 1, "type": "read", "start": 5, "end": 6}.
@@ -229,22 +232,23 @@ impl<'a> RowParser<'a> {
                 let is_stated = || {
                     self.options
                         .mapping
-                        .get(Section::Functions, &word(&signal.word))
+                        .get(Section::Functions, &mapping_entry_name(&signal.word))
                         .is_some()
                 };
-                let is_nested = self.fields[signal.field].scope == Scope::Input;
-                signal.source == Source::Type && (is_nested || has_ends && (is_function(&signal.word) || is_stated()))
+                let is_nested = self.fields[signal.field].scope == FieldScope::Input;
+                signal.source == Source::Type
+                    && (is_nested || has_ends && (is_builtin_function(&signal.word) || is_stated()))
             };
             if let Some(index) = cells.signals.iter().position(is_function) {
                 let signal = cells.signals.remove(index);
-                self.fields.use_as(signal.field, Role::Function);
+                self.fields.record_role(signal.field, Role::Function);
                 cells.set(Role::Function, signal.field, signal.word);
             }
         }
         let value = cells.get(Role::Value);
         let has_function = cells.get(Role::Function).is_some() || value.is_some_and(is_transaction);
         let is_summary = |role| {
-            let is_word = |text: &str| SUMMARIES.contains(&normalized(text).as_str());
+            let is_word = |text: &str| SUMMARIES.contains(&normalize_name(text).as_str());
             matches!(cells.get(role), Some(Edn::Text(text)) if is_word(text))
         };
         if !has_function && [Role::Client, Role::Key, Role::Index].into_iter().any(is_summary) {
@@ -255,7 +259,7 @@ impl<'a> RowParser<'a> {
         has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
     }
 
-    fn skip(&mut self, at: Position, cells: &Cells) -> Result<ParsedRow, RowError> {
+    fn skip_row(&mut self, at: Position, cells: &RowCells) -> Result<ParsedRow, RowError> {
         if let Some(list) = cells.list {
             let name = &self.fields[list].path;
             return row_error(
@@ -273,7 +277,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns the function of a row; `None` if it is a number that the mapping has to name.
-    fn function(&mut self, at: Position, cells: &mut Cells, who: &Who) -> Result<Option<Function>, RowError> {
+    fn parse_function(&mut self, at: Position, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, RowError> {
         let recorded = match cells.take(Role::Function) {
             Some(recorded) => recorded,
             None if cells.get(Role::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
@@ -281,7 +285,7 @@ impl<'a> RowParser<'a> {
             None if *who == Who::Nemesis => Edn::Keyword("nothing".to_owned()),
             None => return self.reject(at, cells, "the operation has no function"),
         };
-        let is_input = |id: FieldId| self.fields[id].scope == Scope::Input;
+        let is_input = |id: FieldId| self.fields[id].scope == FieldScope::Input;
         let is_key_value = cells.field(Role::Key).is_some_and(is_input)
             && cells.get(Role::Expected).is_none()
             && !cells.unknown.iter().any(|(id, _)| is_input(*id));
@@ -294,16 +298,16 @@ impl<'a> RowParser<'a> {
     }
 
     /// Reads a row that is an invocation or a completion.
-    fn part(
+    fn parse_event_row(
         &mut self,
         row: &mut Row,
         function: &Function,
         row_type: Meaning,
-        cells: &mut Cells,
+        cells: &mut RowCells,
     ) -> Result<(), RowError> {
         let meaning = match row_type {
             Meaning::Invoke => row_type,
-            _ => self.outcome(row, function, cells, true),
+            _ => self.set_outcome(row, function, cells, true),
         };
         if cells.is_log {
             let (request, response) = self.log_values(row, function, cells);
@@ -313,38 +317,39 @@ impl<'a> RowParser<'a> {
 
         let is_write = is_write(function.usual);
         let (value, is_needed) = match row.ending {
-            None => (self.input(row, function, cells)?, needs_input(function.usual)),
+            None => (self.take_input(row, function, cells)?, needs_input(function.usual)),
             Some(_) if meaning == Meaning::Absent && !is_write => (None, false),
-            Some(_) if self.options.is_for_model => {
-                (self.recorded_output(function, cells).or_else(|| output(cells)), false)
-            }
-            Some(_) if is_write => (self.input(row, function, cells)?, false),
-            Some(ending) => (output(cells), ending == Ending::Ok),
+            Some(_) if self.options.is_for_model => (
+                self.recorded_output(function, cells).or_else(|| take_output(cells)),
+                false,
+            ),
+            Some(_) if is_write => (self.take_input(row, function, cells)?, false),
+            Some(ending) => (take_output(cells), ending == Ending::Ok),
         };
         if is_needed && value.is_none() {
             self.ask_for_value(row, cells);
         }
-        row.value = with_whole_steps(value.unwrap_or(Edn::Nil));
-        self.look_at_pair(row);
+        row.value = pad_read_steps(value.unwrap_or(Edn::Nil));
+        self.record_pair_evidence(row);
         Ok(())
     }
 
     /// Reads a row with the invocation of an operation, and with its completion if there is one.
-    fn whole(
+    fn parse_operation_row(
         &mut self,
         mut begin: Row,
         function: Function,
-        start: Moment,
-        cells: &mut Cells,
+        start: RecordedTime,
+        cells: &mut RowCells,
     ) -> Result<ParsedRow, RowError> {
         let at = begin.at;
         begin.function = function.name.clone();
         begin.time_ns = Some(start.ns);
         let mut end = begin.clone();
         let finish = cells.end.filter(|end| !end.is_unset_end(start));
-        let meaning = self.outcome(&mut end, &function, cells, finish.is_some());
-        let has_one_value = self.values(&mut begin, &mut end, (&function, meaning), cells)?;
-        self.look_at_pair(&end);
+        let meaning = self.set_outcome(&mut end, &function, cells, finish.is_some());
+        let has_one_value = self.set_values(&mut begin, &mut end, (&function, meaning), cells)?;
+        self.record_pair_evidence(&end);
         let end = match (
             finish.or(cells.end.filter(|end| end.ns > 0 && meaning == Meaning::Ok)),
             end.ending,
@@ -385,12 +390,12 @@ impl<'a> RowParser<'a> {
 
     /// Sets the values of a whole operation. Returns true if it has only one, and it is up to a model whether that is
     /// the input or the output.
-    fn values(
+    fn set_values(
         &mut self,
         begin: &mut Row,
         end: &mut Row,
         (function, meaning): (&Function, Meaning),
-        cells: &mut Cells,
+        cells: &mut RowCells,
     ) -> Result<bool, RowError> {
         if cells.is_log {
             (begin.value, end.value) = self.log_values(end, function, cells);
@@ -403,16 +408,16 @@ impl<'a> RowParser<'a> {
         let has_one_value = is_for_model && recorded.is_none() && cells.get(Role::Input).is_none();
         let returned = match recorded {
             _ if has_one_value => cells.get(Role::Value).cloned(),
-            None if !is_write => output(cells),
+            None if !is_write => take_output(cells),
             recorded => recorded,
         };
         let is_missing = !is_write && returned.is_none() && meaning == Meaning::Ok && !is_for_model;
-        end.value = with_whole_steps(returned.filter(|_| meaning != Meaning::Absent).unwrap_or(Edn::Nil));
+        end.value = pad_read_steps(returned.filter(|_| meaning != Meaning::Absent).unwrap_or(Edn::Nil));
         if is_transaction(&end.value) {
-            begin.value = request(&end.value);
+            begin.value = strip_read_results(&end.value);
             return Ok(false);
         }
-        let input = self.input(begin, function, cells)?;
+        let input = self.take_input(begin, function, cells)?;
         let is_pair = matches!(&input, Some(Edn::List(pair)) if pair.len() == 2);
         if is_missing
             || input.is_none() && needs_input(function.usual)
@@ -428,7 +433,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
-    fn log_values(&mut self, row: &Row, function: &Function, cells: &mut Cells) -> (Edn, Edn) {
+    fn log_values(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
         let has_value_field = [Role::Value, Role::Output, Role::Result]
             .into_iter()
             .any(|role| cells.get(role).is_some());
@@ -474,9 +479,9 @@ impl<'a> RowParser<'a> {
     }
 
     /// Sets the ending and the error of a completion, and returns the meaning of its signals.
-    fn outcome(&mut self, row: &mut Row, function: &Function, cells: &mut Cells, has_end: bool) -> Meaning {
+    fn set_outcome(&mut self, row: &mut Row, function: &Function, cells: &mut RowCells, has_end: bool) -> Meaning {
         let mapping = &self.options.mapping;
-        let is_stated = |signal: &Signal| signal.stated(&function.name, &self.fields, mapping).is_some();
+        let is_stated = |signal: &Signal| signal.mapped_meaning(&function.name, &self.fields, mapping).is_some();
         // Jepsen's `:type` is the outcome, whatever the error says.
         let jepsen_type = cells
             .signals
@@ -486,20 +491,23 @@ impl<'a> RowParser<'a> {
         let (meaning, cause) = match jepsen_type.and_then(|signal| outcome_word(&signal.word)) {
             Some(meaning) => {
                 let error = cells.signals.iter().find(|signal| signal.source == Source::Error);
-                (meaning, error.map(|signal| shortened(&signal.word)))
+                (meaning, error.map(|signal| abbreviate(&signal.word)))
             }
             None => {
                 self.take_result_as_outcome(row.at, function, cells);
                 self.add_outcome_in_output(row.at, function, cells);
                 let outputs = [Role::Value, Role::Output, Role::Result];
-                let has_empty_output = outputs.into_iter().filter_map(|role| cells.get(role)).all(is_zero);
+                let has_empty_output = outputs
+                    .into_iter()
+                    .filter_map(|role| cells.get(role))
+                    .all(is_go_zero_value);
                 let signals = std::mem::take(&mut cells.signals);
                 let mapping = &self.options.mapping;
                 let resolved =
                     self.outcomes
                         .resolve(row.at, (function, has_empty_output), signals, &self.fields, mapping);
                 match has_end || resolved.is_explicit {
-                    true => (resolved.meaning, resolved.cause.as_ref().map(shortened)),
+                    true => (resolved.meaning, resolved.cause.as_ref().map(abbreviate)),
                     false => (Meaning::Info, None),
                 }
             }
@@ -514,7 +522,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
-    fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut Cells) {
+    fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
         let (Some(field), Some(result)) = (cells.field(Role::Result), cells.get(Role::Result)) else {
             return;
         };
@@ -539,7 +547,7 @@ impl<'a> RowParser<'a> {
         };
         let is_outcome = match result {
             _ if signal
-                .stated(&function.name, &self.fields, &self.options.mapping)
+                .mapped_meaning(&function.name, &self.fields, &self.options.mapping)
                 .is_some() =>
             {
                 true
@@ -565,7 +573,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
-    fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut Cells) {
+    fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
         match (function.usual, cells.field(Role::Output).zip(cells.get(Role::Output))) {
             _ if self.options.is_for_model => return,
             ("read" | "get", _) => {}
@@ -601,10 +609,10 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the value that the operation sent to the store; `None` if no field has it.
-    fn input(&mut self, row: &Row, function: &Function, cells: &mut Cells) -> Result<Option<Edn>, RowError> {
+    fn take_input(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> Result<Option<Edn>, RowError> {
         let is_nested = cells
             .field(Role::Input)
-            .is_some_and(|id| self.fields[id].scope == Scope::Input);
+            .is_some_and(|id| self.fields[id].scope == FieldScope::Input);
         // Go writes every field of a struct, including those that a function does not use.
         let is_unused = |input: &Edn| {
             let is_unset = !self.options.is_for_model || *input == Edn::Text(String::new());
@@ -617,12 +625,12 @@ impl<'a> RowParser<'a> {
         {
             let what = format!(
                 "the read has the argument {}: if that names the object, put it in a \"key\" field",
-                shortened(input)
+                abbreviate(input)
             );
             return self.reject(row.at, cells, &what);
         }
         let value = input.or_else(|| cells.take(Role::Value));
-        let value = value.or_else(|| self.gather(cells, Scope::Input));
+        let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
         Ok(match cells.take(Role::Expected) {
             Some(expected) if function.usual == "cas" => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
             _ => value,
@@ -630,10 +638,10 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the output for a model, if the row has a field for it.
-    fn recorded_output(&mut self, function: &Function, cells: &mut Cells) -> Option<Edn> {
+    fn recorded_output(&mut self, function: &Function, cells: &mut RowCells) -> Option<Edn> {
         let outputs = [Role::Output, Role::Result].map(|role| cells.take(role));
         let output = outputs.into_iter().flatten().min_by_key(|output| *output == Edn::Nil);
-        match output.or_else(|| self.gather(cells, Scope::Output)) {
+        match output.or_else(|| self.take_unknown_fields(cells, FieldScope::Output)) {
             // The value of a read is its output, even next to an empty column.
             Some(Edn::Nil) if matches!(function.usual, "read" | "get" | "dequeue") => None,
             output => output,
@@ -641,7 +649,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// For a model, takes the unknown fields of a nested input or output as one map.
-    fn gather(&mut self, cells: &mut Cells, scope: Scope) -> Option<Edn> {
+    fn take_unknown_fields(&mut self, cells: &mut RowCells, scope: FieldScope) -> Option<Edn> {
         if !self.options.is_for_model {
             return None;
         }
@@ -652,7 +660,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Asks for the role of the unknown fields in a row that lacks a value.
-    fn ask_for_value(&mut self, row: &Row, cells: &Cells) {
+    fn ask_for_value(&mut self, row: &Row, cells: &RowCells) {
         let other_role = if cells.is_log { Role::Offset } else { Role::Expected };
         for (id, _) in cells.unknown.iter().filter(|_| row.who != Who::Nemesis) {
             let name = &self.fields[*id].path;
@@ -670,9 +678,9 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
-    fn reject<T>(&mut self, at: Position, cells: &Cells, what: &str) -> Result<T, RowError> {
+    fn reject<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
         for (id, value) in &cells.unknown {
-            self.fields.ignore(at, *id, value, false);
+            self.fields.record_ignored_value(at, *id, value, false);
         }
         match self.fields.is_jepsen() && cells.unknown.is_empty() {
             true => row_error(at, what),
@@ -681,7 +689,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records the form of a client's row, and its unknown fields.
-    fn record(&mut self, at: Position, parsed: &ParsedRow, cells: &Cells) -> Result<(), RowError> {
+    fn record_row(&mut self, at: Position, parsed: &ParsedRow, cells: &RowCells) -> Result<(), RowError> {
         let Some((row, _)) = parsed.rows.first().filter(|(row, _)| row.who != Who::Nemesis) else {
             return Ok(());
         };
@@ -708,13 +716,13 @@ impl<'a> RowParser<'a> {
         let flags = cells.signals.iter().filter(|signal| signal.source == Source::Flag);
         let flags = flags.map(|signal| (signal.field, &signal.word));
         for (id, value) in cells.unknown.iter().map(|(id, value)| (*id, value)).chain(flags) {
-            self.fields.ignore(at, id, value, is_invocation);
+            self.fields.record_ignored_value(at, id, value, is_invocation);
         }
         Ok(())
     }
 
     /// Records whether the value of a row is a pair.
-    fn look_at_pair(&mut self, row: &Row) {
+    fn record_pair_evidence(&mut self, row: &Row) {
         match &row.value {
             // Invocations show whether values have keys.
             _ if row.ending.is_none() => self.pairs.has_others = true,
@@ -729,34 +737,13 @@ impl<'a> RowParser<'a> {
             _ => self.pairs.has_others = true,
         }
     }
-
-    /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
-    pub fn allows_direct_rows(&self) -> bool {
-        self.first_part.is_some()
-            && self.pairs.has_others
-            && self.options.mapping.is_empty()
-            && self.options.merged_files.is_empty()
-    }
-
-    /// Returns a function that occurred before under this name.
-    pub fn known_function(&self, recorded: &[u8]) -> Option<&str> {
-        // The values of logs may need to be converted.
-        self.functions
-            .unchanged(recorded)
-            .filter(|function| !LOG_FUNCTIONS.contains(function))
-    }
-
-    /// Records a row that was read [directly](super::direct).
-    pub fn record_direct_row(&mut self, has_key: bool) {
-        self.has_keys |= has_key;
-    }
 }
 
 /// Returns the fields of a row, which is a map, or a vector as in Knossos' first histories.
-fn pairs_of(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
+fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
     match row {
         Edn::Map(pairs) => Ok(pairs),
-        Edn::List(parts) if parts.len() >= 4 && known_word(&parts[1]).is_some() => {
+        Edn::List(parts) if parts.len() >= 4 && known_word_meaning(&parts[1]).is_some() => {
             let names = ["process", "type", "f", "value", "error"];
             let names = names.map(|name| Edn::Keyword(name.to_owned()));
             Ok(names.into_iter().zip(parts).collect())
@@ -765,7 +752,7 @@ fn pairs_of(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
             at,
             format!(
                 "expected an operation such as {{:process 0, :type :invoke, :f :read, :value nil}}, found {}",
-                shortened(&other)
+                abbreviate(&other)
             ),
         ),
     }
@@ -773,11 +760,11 @@ fn pairs_of(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
 
 /// Returns the meaning of a known word, if it is an outcome.
 fn outcome_word(word: &Edn) -> Option<Meaning> {
-    known_word(word).filter(|meaning| !matches!(meaning, Meaning::Invoke | Meaning::Return))
+    known_word_meaning(word).filter(|meaning| !matches!(meaning, Meaning::Invoke | Meaning::Return))
 }
 
 /// Takes the value that a read returned; `None` if no field has it.
-fn output(cells: &mut Cells) -> Option<Edn> {
+fn take_output(cells: &mut RowCells) -> Option<Edn> {
     let value = cells.take(Role::Value);
     if value.as_ref().is_some_and(|value| *value != Edn::Nil) {
         return value;
@@ -785,7 +772,7 @@ fn output(cells: &mut Cells) -> Option<Edn> {
     cells.take(Role::Output).or_else(|| cells.take(Role::Result)).or(value)
 }
 
-fn whole_number(value: &Edn) -> Option<i64> {
+fn as_integer(value: &Edn) -> Option<i64> {
     match value {
         Edn::Int(number) => Some(*number),
         Edn::Text(text) => text.parse().ok(),

@@ -20,21 +20,21 @@ use std::io::{BufRead, Read as _};
 pub(super) use self::events::SessionEvents;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
-use super::reading::{RowError, row_error, shortened};
+use super::reading::{RowError, abbreviate, row_error};
 use super::{HEAD_BYTES, is_comment};
 
 /// The notations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Notation {
+pub(super) enum SessionFormat {
     Plume,
     DbcopJson,
     DbcopText,
 }
 
-impl Notation {
+impl SessionFormat {
     /// Returns the notation of a file that begins with `head`, if it is one of these.
     pub fn of(head: &str) -> Option<Self> {
-        let lines = head.lines().map(str::trim).filter(|line| !is_skipped(line));
+        let lines = head.lines().map(str::trim).filter(|line| !is_blank_or_comment(line));
         let dense: String = lines
             .flat_map(str::chars)
             .filter(|char| !char.is_whitespace())
@@ -56,7 +56,7 @@ impl Notation {
         } else if dense.starts_with('[') && has_step {
             Some(Self::DbcopText)
         } else {
-            let first = head.lines().find(|line| !is_skipped(line.trim()))?;
+            let first = head.lines().find(|line| !is_blank_or_comment(line.trim()))?;
             let is_step = ["r(", "w(", "R(", "W("]
                 .iter()
                 .any(|begin| first.trim_start().starts_with(begin));
@@ -65,7 +65,7 @@ impl Notation {
     }
 }
 
-fn is_skipped(line: &str) -> bool {
+fn is_blank_or_comment(line: &str) -> bool {
     line.is_empty() || is_comment(line)
 }
 
@@ -118,11 +118,11 @@ struct ParsedStep {
 
 impl Sessions {
     /// Reads a file.
-    pub fn read(notation: Notation, source: impl BufRead) -> Result<Self, RowsError> {
+    pub fn read(notation: SessionFormat, source: impl BufRead) -> Result<Self, RowsError> {
         let mut sessions = match notation {
-            Notation::Plume => plume(source)?,
-            Notation::DbcopJson => dbcop_json(Reader::json(source))?,
-            Notation::DbcopText => dbcop_text(source)?,
+            SessionFormat::Plume => parse_plume(source)?,
+            SessionFormat::DbcopJson => parse_dbcop_json(Reader::json(source))?,
+            SessionFormat::DbcopText => parse_dbcop_text(source)?,
         };
 
         let writes_zero = |step: &&Step| step.access == Access::Write && step.value == 0;
@@ -170,7 +170,7 @@ impl Sessions {
 
     /// Joins the parts of transactions whose steps were interleaved. `parts` has the session, the id and the index of
     /// each committed part.
-    fn join(&mut self, mut parts: Vec<(u32, i64, u32)>) {
+    fn join_interleaved_transactions(&mut self, mut parts: Vec<(u32, i64, u32)>) {
         parts.sort_unstable();
         let mut targets: Vec<u32> = (0..self.transactions.len() as u32).collect();
         let mut has_parts = false;
@@ -197,7 +197,7 @@ impl Sessions {
 }
 
 /// Passes on each line that is not empty or a comment.
-fn each_line(
+fn for_each_line(
     mut source: impl BufRead,
     mut each: impl FnMut(Position, &str) -> Result<(), RowError>,
 ) -> Result<(), RowsError> {
@@ -226,7 +226,7 @@ fn each_line(
             }
             let is_step = matches!(line.as_bytes(), [b'r' | b'w', .., b')']);
             let line = if is_step { line } else { line.trim() };
-            if is_step || !is_skipped(line) {
+            if is_step || !is_blank_or_comment(line) {
                 each(at, line)?;
             }
             at.line += 1;
@@ -234,14 +234,14 @@ fn each_line(
     }
 }
 
-fn unexpected<T>(at: Position, expected: &str, found: &str) -> Result<T, RowError> {
-    let found = shortened(&Edn::Text(found.to_owned()));
+fn unexpected_input_error<T>(at: Position, expected: &str, found: &str) -> Result<T, RowError> {
+    let found = abbreviate(&Edn::Text(found.to_owned()));
     row_error(at, format!("expected {expected}, found {found}"))
 }
 
 /// Reads a line such as `w(1,2,0,7)`, and returns the step, its session and its transaction.
 #[inline]
-fn plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
+fn parse_plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
     let [function, b'(', arguments @ ..] = line.as_bytes() else {
         return None;
     };
@@ -251,7 +251,7 @@ fn plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
         _ => return None,
     };
     let mut rest = arguments;
-    let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| integer(&mut rest, end));
+    let [key, value, session, id] = [b',', b',', b',', b')'].map(|end| parse_integer(&mut rest, end));
     let key = Edn::Int(key?);
     let value = Some(value?);
     (rest.is_empty()).then_some((ParsedStep { writes, key, value }, u32::try_from(session?).ok()?, id?))
@@ -259,7 +259,7 @@ fn plume_step(line: &str) -> Option<(ParsedStep, u32, i64)> {
 
 /// Reads an integer and the byte `end` after it. A file has tens of millions, so this takes a single pass.
 #[inline(always)]
-fn integer(text: &mut &[u8], end: u8) -> Option<i64> {
+fn parse_integer(text: &mut &[u8], end: u8) -> Option<i64> {
     let (sign, mut rest) = match text.trim_ascii_start() {
         [b'-', rest @ ..] => (-1, rest),
         [b'+', rest @ ..] | rest => (1, rest),
@@ -274,14 +274,14 @@ fn integer(text: &mut &[u8], end: u8) -> Option<i64> {
     Some(number)
 }
 
-fn plume(source: impl BufRead) -> Result<Sessions, RowsError> {
+fn parse_plume(source: impl BufRead) -> Result<Sessions, RowsError> {
     let mut sessions = Sessions::default();
     let mut parts = Vec::new();
     // The steps of a transaction usually follow each other.
     let mut last = None;
-    each_line(source, |at, line| {
-        let Some((step, session, id)) = plume_step(line) else {
-            return unexpected(at, "r(key,value,session,transaction) or w(…) with four integers", line);
+    for_each_line(source, |at, line| {
+        let Some((step, session, id)) = parse_plume_step(line) else {
+            return unexpected_input_error(at, "r(key,value,session,transaction) or w(…) with four integers", line);
         };
         let is_committed = id != -1;
         if last.replace((session, id)) != Some((session, id)) || !is_committed {
@@ -296,11 +296,11 @@ fn plume(source: impl BufRead) -> Result<Sessions, RowsError> {
         Ok(())
     })?;
 
-    sessions.join(parts);
+    sessions.join_interleaved_transactions(parts);
     Ok(sessions)
 }
 
-fn dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
+fn parse_dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
     let step = |text: &str| {
         let (writes, (key, value)) = match text.split_once(":=") {
             Some(parts) => (true, parts),
@@ -319,16 +319,16 @@ fn dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
     };
     let mut sessions = Sessions::default();
     let mut session = 1;
-    each_line(source, |at, mut line| {
+    for_each_line(source, |at, mut line| {
         if line.bytes().all(|byte| byte == b'-') {
             session += 1;
             return Ok(());
         }
-        while !is_skipped(line) {
+        while !is_blank_or_comment(line) {
             let parts = line.strip_prefix('[').and_then(|rest| rest.split_once(']'));
             let steps = parts.and_then(|(steps, _)| steps.split_whitespace().map(step).collect());
             let (Some(steps), Some((_, rest))) = (steps, parts) else {
-                return unexpected(at, "a transaction such as [x:=1 y==2 z==?]", line);
+                return unexpected_input_error(at, "a transaction such as [x:=1 y==2 z==?]", line);
             };
             sessions.push(
                 Transaction {
@@ -345,7 +345,7 @@ fn dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
     Ok(sessions)
 }
 
-fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsError> {
+fn parse_dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsError> {
     if reader.take_bracket(b'{')? {
         while reader
             .next_form()?
@@ -371,15 +371,15 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsError> {
             let Some(form) = reader.next_form()? else {
                 return Ok(row_error(at, "unexpected end of file in a session")?);
             };
-            let steps = match member(&form, "events") {
-                Some(Edn::List(events)) => events.iter().map(event).collect(),
+            let steps = match object_field(&form, "events") {
+                Some(Edn::List(events)) => events.iter().map(parse_dbcop_event).collect(),
                 _ => None,
             };
-            let (Some(steps), Some(&Edn::Bool(is_committed))) = (steps, member(&form, "committed")) else {
+            let (Some(steps), Some(&Edn::Bool(is_committed))) = (steps, object_field(&form, "committed")) else {
                 let expected = r#"{"events": [{"Read": {"variable": 0, "version": 1}}], "committed": true}"#;
                 return Ok(row_error(
                     at,
-                    format!("expected a transaction such as {expected}, found {}", shortened(&form)),
+                    format!("expected a transaction such as {expected}, found {}", abbreviate(&form)),
                 )?);
             };
             sessions.push(
@@ -395,15 +395,15 @@ fn dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsError> {
     Ok(sessions)
 }
 
-fn event(event: &Edn) -> Option<ParsedStep> {
-    let write = member(event, "Write");
-    let fields = write.or_else(|| member(event, "Read"))?;
-    let value = match member(fields, "version")? {
+fn parse_dbcop_event(event: &Edn) -> Option<ParsedStep> {
+    let write = object_field(event, "Write");
+    let fields = write.or_else(|| object_field(event, "Read"))?;
+    let value = match object_field(fields, "version")? {
         Edn::Int(version) => Some(*version),
         Edn::Nil if write.is_none() => None,
         _ => return None,
     };
-    let key = member(fields, "variable")
+    let key = object_field(fields, "variable")
         .filter(|key| matches!(key, Edn::Int(_) | Edn::Text(_)))?
         .clone();
     Some(ParsedStep {
@@ -413,7 +413,7 @@ fn event(event: &Edn) -> Option<ParsedStep> {
     })
 }
 
-fn member<'a>(object: &'a Edn, name: &str) -> Option<&'a Edn> {
+fn object_field<'a>(object: &'a Edn, name: &str) -> Option<&'a Edn> {
     let Edn::Map(pairs) = object else { return None };
     let is_named = |(key, _): &&(Edn, Edn)| matches!(key, Edn::Text(text) if text == name);
     pairs.iter().find(is_named).map(|(_, value)| value)

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
 use super::reading::Metadata;
-use super::sessions::{Notation, SessionEvents, Sessions};
+use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
-    Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, each_event, etcd,
+    Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
     merge, text,
 };
 use crate::event::Event;
@@ -26,12 +26,12 @@ pub struct Stream {
     format: Format,
     guess: Guess,
     metadata: Metadata,
-    events: Events,
+    events: EventSource,
     /// Path and events of a foreign history.
     encoded: Option<(PathBuf, EncodedEvents)>,
 }
 
-enum Events {
+enum EventSource {
     JsonLines(Box<jsonl::Reader>, Option<Event>),
     Binary(Box<binary::Reader>),
     Sessions(Box<SessionEvents>, Option<Event>),
@@ -58,13 +58,13 @@ impl Stream {
         let (format, whole) = open_decompressed(path, source, &options.mapping)?;
         if !options.merged_files.is_empty() {
             return Self::encode(path, format, options, |encoder| {
-                merge::each_event(path, (format, whole), options, encoder)
+                merge::for_each_event(path, (format, whole), options, encoder)
             });
         }
 
         let events = match format {
-            Format::JsonLines => Events::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
-            Format::Binary => Events::Binary(Box::new(binary::Reader::new(path, whole)?)),
+            Format::JsonLines => EventSource::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
+            Format::Binary => EventSource::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
                 return Self::encode(path, format, options, |encoder| {
                     etcd::read(path, whole, &mut |event| encoder.add(&event))?;
@@ -75,14 +75,14 @@ impl Stream {
                 // Parsers look at each byte, which is slow through a trait object.
                 let mut whole = BufReader::with_capacity(HEAD_BYTES, whole);
                 let head = whole.fill_buf().map_err(|source| ImportError::io(path, source))?;
-                if let Some(notation) = Notation::of(&String::from_utf8_lossy(head)) {
-                    let sessions = Sessions::read(notation, whole).map_err(|wrong| wrong.at(path))?;
-                    return Self::of_sessions(path, format, sessions, options);
+                if let Some(notation) = SessionFormat::of(&String::from_utf8_lossy(head)) {
+                    let sessions = Sessions::read(notation, whole).map_err(|wrong| wrong.with_path(path))?;
+                    return Self::from_sessions(path, format, sessions, options);
                 }
 
                 return Self::encode(path, format, options, |encoder| {
-                    let metadata = each_event(format, whole, options, encoder);
-                    metadata.map_err(|wrong| wrong.at(path))
+                    let metadata = for_each_event(format, whole, options, encoder);
+                    metadata.map_err(|wrong| wrong.with_path(path))
                 });
             }
         };
@@ -98,12 +98,12 @@ impl Stream {
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
     pub fn of_reports(directory: &Path) -> Result<Self, ImportError> {
         Self::encode(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
-            etcd::each_of_reports(directory, &mut |event| encoder.add(&event))?;
+            etcd::for_each_report_event(directory, &mut |event| encoder.add(&event))?;
             Ok(Metadata::default())
         })
     }
 
-    fn of_sessions(
+    fn from_sessions(
         path: &Path,
         format: Format,
         sessions: Sessions,
@@ -120,7 +120,7 @@ impl Stream {
             })
         })?;
         Ok(Self {
-            events: Events::Sessions(Box::new(events), None),
+            events: EventSource::Sessions(Box::new(events), None),
             ..counted
         })
     }
@@ -136,7 +136,7 @@ impl Stream {
         let mut encoder = Encoder::new().map_err(failed)?;
         let mut metadata = read(&mut encoder)?;
         let (encoded, shape) = encoder.finish().map_err(failed)?;
-        let eventual = shape.eventual();
+        let eventual = shape.eventual_specification();
         metadata
             .notes
             .extend(eventual.filter(|_| !options.has_specification).map(|(name, strict)| {
@@ -153,7 +153,7 @@ impl Stream {
                 _ => eventual.map_or_else(|| shape.guess(), |(name, _)| Guess::Certain(name)),
             },
             metadata,
-            events: Events::Binary(Box::new(encoded.reader(path)?)),
+            events: EventSource::Binary(Box::new(encoded.reader(path)?)),
             encoded: Some((path.to_owned(), encoded)),
         })
     }
@@ -167,8 +167,8 @@ impl Stream {
             guess: self.guess.clone(),
             metadata: self.metadata.clone(),
             events: match &self.events {
-                Events::Sessions(events, _) => Events::Sessions(Box::new(events.rewound()), None),
-                _ => Events::Binary(Box::new(encoded.reader(path).ok()?)),
+                EventSource::Sessions(events, _) => EventSource::Sessions(Box::new(events.rewound()), None),
+                _ => EventSource::Binary(Box::new(encoded.reader(path).ok()?)),
             },
             encoded: self.encoded.clone(),
         })
@@ -270,9 +270,9 @@ impl Stream {
     /// Returns true if the history was cut off while it was written; known at its end.
     pub fn truncated(&self) -> bool {
         match &self.events {
-            Events::JsonLines(reader, _) => reader.truncated(),
-            Events::Binary(reader) => reader.truncated(),
-            Events::Sessions(..) => false,
+            EventSource::JsonLines(reader, _) => reader.truncated(),
+            EventSource::Binary(reader) => reader.truncated(),
+            EventSource::Sessions(..) => false,
         }
     }
 
@@ -288,9 +288,9 @@ impl Stream {
     /// Returns the next event; `None` at the end.
     pub fn next_event(&mut self) -> Result<Option<Event>, ImportError> {
         match &mut self.events {
-            Events::JsonLines(reader, _) => Ok(reader.next_event()?),
-            Events::Binary(reader) => Ok(reader.next_event()?),
-            Events::Sessions(events, _) => Ok(events.next_event()),
+            EventSource::JsonLines(reader, _) => Ok(reader.next_event()?),
+            EventSource::Binary(reader) => Ok(reader.next_event()?),
+            EventSource::Sessions(events, _) => Ok(events.next_event()),
         }
     }
 
@@ -304,11 +304,11 @@ impl Stream {
         let mut batch = binary::Batch::default();
         loop {
             let is_accepted = match &mut self.events {
-                Events::JsonLines(reader, _) => reader.next_event()?.map(|event| accept(&event, None)),
-                Events::Sessions(events, _) => events
+                EventSource::JsonLines(reader, _) => reader.next_event()?.map(|event| accept(&event, None)),
+                EventSource::Sessions(events, _) => events
                     .next_with_steps()
                     .map(|(event, steps)| accept(&event, Some(steps))),
-                Events::Binary(reader) => {
+                EventSource::Binary(reader) => {
                     reader.next_batch(&mut batch)?;
                     (!batch.is_empty()).then(|| {
                         batch
@@ -326,20 +326,20 @@ impl Stream {
     /// Returns the underlying reader, if the events are in the binary format, in a file or in memory.
     pub fn binary(&mut self) -> Option<&mut binary::Reader> {
         match &mut self.events {
-            Events::Binary(reader) => Some(reader),
-            Events::JsonLines(..) | Events::Sessions(..) => None,
+            EventSource::Binary(reader) => Some(reader),
+            EventSource::JsonLines(..) | EventSource::Sessions(..) => None,
         }
     }
 
     /// Returns a view of the next event; `None` at the end. See [`binary::Reader::next_view`].
     pub fn next_view(&mut self) -> Result<Option<EventView<'_>>, ImportError> {
         match &mut self.events {
-            Events::JsonLines(reader, event) => {
+            EventSource::JsonLines(reader, event) => {
                 *event = reader.next_event()?;
                 Ok(event.as_ref().map(EventView::from))
             }
-            Events::Binary(reader) => Ok(reader.next_view()?),
-            Events::Sessions(events, event) => {
+            EventSource::Binary(reader) => Ok(reader.next_view()?),
+            EventSource::Sessions(events, event) => {
                 *event = events.next_event();
                 Ok(event.as_ref().map(EventView::from))
             }
@@ -362,7 +362,7 @@ pub(super) fn open_decompressed(
     mapping: &Mapping,
 ) -> Result<(Format, text::Source), ImportError> {
     let mut source = text::open(path, source)?;
-    let head = head(&mut source).map_err(|source| ImportError::io(path, source))?;
+    let head = read_format_prefix(&mut source).map_err(|source| ImportError::io(path, source))?;
     let format = detect_format(&head, mapping).ok_or_else(|| {
         let path = path.to_owned();
         match head.trim_ascii() {
@@ -374,14 +374,14 @@ pub(super) fn open_decompressed(
         }
     })?;
     if format == Format::Binary {
-        return Ok((format, text::with_head(head, source)));
+        return Ok((format, text::prepend_bytes(head, source)));
     }
-    Ok((format, text::with_line_ends(head, source)))
+    Ok((format, text::normalize_line_endings(head, source)))
 }
 
 /// Reads the part of the beginning from which the format is detected. Does not wait for more once it is known to be one
 /// of Tribunal's own, since the file may still be written to.
-fn head(source: &mut impl Read) -> io::Result<Vec<u8>> {
+fn read_format_prefix(source: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut head = vec![0; HEAD_BYTES];
     let mut length = 0;
     while length < HEAD_BYTES {

@@ -20,7 +20,7 @@ use super::jepsen::RowsError;
 use super::mapping::Mapping;
 use super::reading::RowError;
 use super::row::{ParsedRow, RowParser};
-use super::text::not_utf8;
+use super::text::invalid_utf8_message;
 use super::vocabulary::{Role, meaning_of};
 use super::{HEAD_BYTES, is_comment};
 
@@ -41,7 +41,7 @@ fn header_separator(line: &str, mapping: &Mapping) -> Option<u8> {
     let has = |divider: &char| {
         let roles: Vec<Role> = line
             .split(*divider)
-            .filter_map(|name| role(column_name(name), mapping))
+            .filter_map(|name| column_role(column_name(name), mapping))
             .collect();
         let has_function = roles.contains(&Role::Function);
         let is_timed = roles.contains(&Role::Start) || roles.contains(&Role::Type) || roles.contains(&Role::End);
@@ -57,12 +57,12 @@ fn column_name(cell: &str) -> &str {
     cell.trim().trim_matches('"').trim()
 }
 
-fn role(name: &str, mapping: &Mapping) -> Option<Role> {
+fn column_role(name: &str, mapping: &Mapping) -> Option<Role> {
     mapping.role(name).or_else(|| Some(meaning_of(name)?.role))
 }
 
 /// Passes on each row.
-pub(super) fn each_row(
+pub(super) fn for_each_row(
     mut source: impl BufRead,
     parser: &mut RowParser<'_>,
     mut each: impl FnMut(ParsedRow),
@@ -84,7 +84,12 @@ pub(super) fn each_row(
         .trim(Trim::All)
         .from_reader(source);
     // If semicolons separate cells, a comma in a time is a decimal point.
-    let is_time = |name: &String| matches!(role(name, &options.mapping), Some(Role::Time | Role::Start | Role::End));
+    let is_time = |name: &String| {
+        matches!(
+            column_role(name, &options.mapping),
+            Some(Role::Time | Role::Start | Role::End)
+        )
+    };
     let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
     let mut logged: Option<(usize, Position)> = None;
     let mut record = ByteRecord::new();
@@ -98,7 +103,7 @@ pub(super) fn each_row(
             column: 1,
         };
         if let Some(cell) = record.iter().find(|cell| std::str::from_utf8(cell).is_err()) {
-            let what = not_utf8(cell);
+            let what = invalid_utf8_message(cell);
             return Err(RowError { at, what }.into());
         }
         let cells: Vec<Cow<'_, str>> = record.iter().map(String::from_utf8_lossy).collect();
@@ -127,7 +132,7 @@ pub(super) fn each_row(
             .filter(|((name, _), _)| !name.is_empty());
         let row = Edn::Map(
             columns
-                .map(|((of, has_comma), text)| (name(of), cell(text, *has_comma)))
+                .map(|((of, has_comma), text)| (name(of), parse_cell(text, *has_comma)))
                 .collect(),
         );
         each(parser.parse(at, row)?);
@@ -168,7 +173,7 @@ impl Header {
 }
 
 /// Reads a cell. A number must be in its usual form, so that `007` is not `7`.
-fn cell(text: &str, has_decimal_comma: bool) -> Edn {
+fn parse_cell(text: &str, has_decimal_comma: bool) -> Edn {
     match text {
         "" | "nil" | "null" | "NULL" | "None" => return Edn::Nil,
         "true" | "TRUE" | "True" => return Edn::Bool(true),

@@ -3,7 +3,7 @@
 //! Detected are compression with gzip, byte-order marks, UTF-16 (which PowerShell writes) and lines that end with a
 //! carriage return alone. Unreadable files are reported with a remedy: an empty file, another compression, Jepsen's own
 //! binary file. Legacy code pages cannot be detected; the reader reports the first byte that is not UTF-8
-//! ([`not_utf8`]).
+//! ([`invalid_utf8_message`]).
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::path::Path;
 use flate2::bufread::MultiGzDecoder;
 
 use super::{HEAD_BYTES, ImportError};
-pub(super) use crate::jsonl::not_utf8;
+pub(super) use crate::jsonl::invalid_utf8_message;
 
 /// A source without compression, in UTF-8 if it is text.
 pub(super) type Source = Box<dyn BufRead + Send>;
@@ -100,30 +100,30 @@ pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<So
     };
     let rest = io::Cursor::new(head.split_off(marks)).chain(source);
     Ok(match is_little {
-        Some(is_little) => Box::new(BufReader::with_capacity(HEAD_BYTES, Utf16::new(rest, is_little))),
+        Some(is_little) => Box::new(BufReader::with_capacity(HEAD_BYTES, Utf16Decoder::new(rest, is_little))),
         None => Box::new(rest),
     })
 }
 
 /// Returns the text `head` followed by `rest`. If its lines end with a carriage return alone, they end with a line feed
 /// instead.
-pub(super) fn with_line_ends(head: Vec<u8>, rest: Source) -> Source {
+pub(super) fn normalize_line_endings(head: Vec<u8>, rest: Source) -> Source {
     if head.contains(&b'\n') || !head.contains(&b'\r') {
-        return with_head(head, rest);
+        return prepend_bytes(head, rest);
     }
     let whole = io::Cursor::new(head).chain(rest);
-    Box::new(BufReader::with_capacity(HEAD_BYTES, CarriageReturns(whole)))
+    Box::new(BufReader::with_capacity(HEAD_BYTES, CarriageReturnConverter(whole)))
 }
 
 /// Returns `head` followed by `rest`.
-pub(super) fn with_head(head: Vec<u8>, rest: Source) -> Source {
+pub(super) fn prepend_bytes(head: Vec<u8>, rest: Source) -> Source {
     Box::new(BufReader::with_capacity(HEAD_BYTES, io::Cursor::new(head).chain(rest)))
 }
 
 /// Converts carriage returns to line feeds.
-struct CarriageReturns<R>(R);
+struct CarriageReturnConverter<R>(R);
 
-impl<R: Read> Read for CarriageReturns<R> {
+impl<R: Read> Read for CarriageReturnConverter<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let read = self.0.read(out)?;
         for byte in out[..read].iter_mut().filter(|byte| **byte == b'\r') {
@@ -134,7 +134,7 @@ impl<R: Read> Read for CarriageReturns<R> {
 }
 
 /// Converts UTF-16 to UTF-8.
-struct Utf16<R> {
+struct Utf16Decoder<R> {
     source: R,
     is_little: bool,
     /// Bytes that are not decoded yet.
@@ -144,7 +144,7 @@ struct Utf16<R> {
     given: usize,
 }
 
-impl<R: Read> Utf16<R> {
+impl<R: Read> Utf16Decoder<R> {
     fn new(source: R, is_little: bool) -> Self {
         Self {
             source,
@@ -156,7 +156,7 @@ impl<R: Read> Utf16<R> {
     }
 
     /// Decodes the next part into `text`; nothing at the end.
-    fn more(&mut self) -> io::Result<()> {
+    fn decode_next_chunk(&mut self) -> io::Result<()> {
         let wrong = |what| io::Error::new(io::ErrorKind::InvalidData, what);
         self.text.clear();
         self.given = 0;
@@ -191,10 +191,10 @@ impl<R: Read> Utf16<R> {
     }
 }
 
-impl<R: Read> Read for Utf16<R> {
+impl<R: Read> Read for Utf16Decoder<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.given == self.text.len() {
-            self.more()?;
+            self.decode_next_chunk()?;
         }
         let read = (&self.text.as_bytes()[self.given..]).read(out)?;
         self.given += read;
@@ -215,27 +215,27 @@ mod tests {
             .take(100)
             .read_to_end(&mut head)
             .map_err(|error| error.to_string())?;
-        let mut source = with_line_ends(head, source);
+        let mut source = normalize_line_endings(head, source);
         source.read_to_string(&mut text).map_err(|error| error.to_string())?;
         Ok(text)
     }
 
-    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn encode_utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(to_bytes).collect()
     }
 
     #[test]
-    fn a_text_is_the_same_however_it_was_saved() {
+    fn all_encodings_decode_to_same_text() {
         // Longer than the part that is decoded at once, with surrogate pairs on every boundary.
         let text = format!("{{:a \"ä€😀\"}}\n{}\n", "x😀".repeat(9_000));
         let marked = |mark: &[u8], bytes: Vec<u8>| [mark.to_vec(), bytes].concat();
         for bytes in [
             text.clone().into_bytes(),
             marked(b"\xef\xbb\xbf", text.clone().into_bytes()),
-            marked(b"\xff\xfe", utf16(&text, u16::to_le_bytes)),
-            marked(b"\xfe\xff", utf16(&text, u16::to_be_bytes)),
-            utf16(&text, u16::to_le_bytes),
-            utf16(&text, u16::to_be_bytes),
+            marked(b"\xff\xfe", encode_utf16(&text, u16::to_le_bytes)),
+            marked(b"\xfe\xff", encode_utf16(&text, u16::to_be_bytes)),
+            encode_utf16(&text, u16::to_le_bytes),
+            encode_utf16(&text, u16::to_be_bytes),
             text.replace('\n', "\r").into_bytes(),
         ] {
             let shown = bytes[..8].to_vec();
@@ -244,13 +244,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_end_with_a_carriage_return_alone_are_lines() {
+    fn lone_carriage_return_ends_line() {
         assert_eq!(read(b"a b\rc d\re").as_deref(), Ok("a b\nc d\ne"));
         assert_eq!(read(b"a b\r\nc d\r\n").as_deref(), Ok("a b\r\nc d\r\n"));
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_with_the_way_out() {
+    fn unreadable_file_error_suggests_fix() {
         for (bytes, expected) in [
             (&b""[..], "x: the file is empty"),
             (
@@ -266,6 +266,6 @@ mod tests {
             let error = read(bytes).expect_err("cannot be read");
             assert!(error.starts_with(expected), "{error}");
         }
-        assert!(not_utf8(b"caf\xe9").starts_with("invalid UTF-8 (0xe9): "));
+        assert!(invalid_utf8_message(b"caf\xe9").starts_with("invalid UTF-8 (0xe9): "));
     }
 }

@@ -183,14 +183,14 @@ pub(super) struct NameMeaning {
 }
 
 /// Returns a name in lowercase, without anything but letters and digits.
-pub(super) fn normalized(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     let letters = name.chars().filter(|char| char.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }
 
 /// Returns the meaning of a name; `None` if it is unknown.
 pub(super) fn meaning_of(name: &str) -> Option<NameMeaning> {
-    let plain = normalized(name);
+    let plain = normalize_name(name);
     let known = NAMES.iter().find_map(|(role, names)| {
         let rank = names.split(' ').position(|name| name == plain)?;
         Some(NameMeaning {
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_known_however_it_is_spelled() {
+    fn recognizes_field_names_in_any_spelling() {
         for (name, role, unit_ns) in [
             ("process", Role::Client, None),
             ("Client ID", Role::Client, None),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn rows(text: &str) -> Result<Vec<String>, String> {
+fn parse_rows(text: &str) -> Result<Vec<String>, String> {
     let mut reader = Reader::new(text.as_bytes());
     let mut rows = Vec::new();
     loop {
@@ -16,19 +16,19 @@ fn rows(text: &str) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn rows_stand_alone_or_in_one_vector_or_list() {
+fn reads_rows_at_top_level_or_in_one_collection() {
     let expected = Ok(vec!["{:a 1}".to_owned(), "{:b [1 nil]}".to_owned()]);
     for text in [
         "{:a 1}\n{:b [1 nil]}\n",
         "[{:a 1} {:b (1, nil)}]",
         "; first\n({:a 1}\n ; between\n {:b [1 #_ {:x 2} nil]})\n; last",
     ] {
-        assert_eq!(rows(text), expected, "{text}");
+        assert_eq!(parse_rows(text), expected, "{text}");
     }
-    assert_eq!(rows(""), Ok(Vec::new()));
-    assert_eq!(rows("[]"), Ok(Vec::new()));
-    assert_eq!(rows("[{:a 1} #_ {:b 2}]"), Ok(vec!["{:a 1}".to_owned()]));
-    assert_eq!(rows("#_ {:b 2}"), Ok(Vec::new()));
+    assert_eq!(parse_rows(""), Ok(Vec::new()));
+    assert_eq!(parse_rows("[]"), Ok(Vec::new()));
+    assert_eq!(parse_rows("[{:a 1} #_ {:b 2}]"), Ok(vec!["{:a 1}".to_owned()]));
+    assert_eq!(parse_rows("#_ {:b 2}"), Ok(Vec::new()));
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn every_kind_of_value_is_read() {
     let text = r##"{:k "a\n\u0041\"" -3 +4 12345678901234567890 1.5 7N 1/2 sym \a}
         #jepsen.history.Op{:f :x/y, :s #{1 2}} ^{:m 1} [#inst "2020" ##NaN 'q true false \newline #"re" #:n{:a 1}]"##;
     assert_eq!(
-        rows(text).expect("reads"),
+        parse_rows(text).expect("reads"),
         [
             r#"{:k "a\nA\"", -3 4, 12345678901234567890 1.5, 7 1/2, sym \a}"#,
             "{:f :x/y, :s #{1 2}}",
@@ -46,7 +46,7 @@ fn every_kind_of_value_is_read() {
 }
 
 #[test]
-fn equal_values_are_written_alike() {
+fn equal_values_format_identically() {
     for (one, other) in [
         ("1.50", "1.5"),
         ("15e-1", "1.5"),
@@ -57,22 +57,22 @@ fn equal_values_are_written_alike() {
         ("#{1 2 2}", "#{2 1}"),
     ] {
         assert_eq!(
-            rows(&format!("{{:a {one}}}")),
-            rows(&format!("{{:a {other}}}")),
+            parse_rows(&format!("{{:a {one}}}")),
+            parse_rows(&format!("{{:a {other}}}")),
             "{one}"
         );
     }
     for (one, other) in [("1.0", "1"), ("1.5M", "1.5"), ("#{1 2}", "[1 2]"), ("1/2", "0.5")] {
         assert_ne!(
-            rows(&format!("{{:a {one}}}")),
-            rows(&format!("{{:a {other}}}")),
+            parse_rows(&format!("{{:a {one}}}")),
+            parse_rows(&format!("{{:a {other}}}")),
             "{one}"
         );
     }
 }
 
 #[test]
-fn json_is_read_as_the_same_values() {
+fn json_parses_to_same_values_as_edn() {
     let text = r#"[{"process":0, "type" : "ok",
         "value":[["r", 8, null], {"a":-1.5}, "\ud83d\ude00\u00e9"], "x":true}]"#;
     let mut reader = Reader::json(text.as_bytes());
@@ -85,7 +85,7 @@ fn json_is_read_as_the_same_values() {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_line_and_column() {
+fn syntax_errors_have_line_and_column() {
     for (text, expected) in [
         (
             "[{:a 1}\n {:b 2)",
@@ -112,29 +112,37 @@ fn what_is_wrong_is_named_with_line_and_column() {
         ("{:a # 1}", "1:5: expected a tag, a set or a discarded form after #"),
         ("{:a #_ }", "1:8: expected a form after the prefix at 1:5, found '}'"),
     ] {
-        assert_eq!(rows(text), Err(expected.to_owned()), "{text}");
+        assert_eq!(parse_rows(text), Err(expected.to_owned()), "{text}");
     }
-    assert!(rows("{:a \u{e9}}").is_ok());
+    assert!(parse_rows("{:a \u{e9}}").is_ok());
     let mut reader = Reader::new(&b"{:a \xff}"[..]);
     assert!(matches!(reader.next_row(), Err(EdnError::Syntax { .. })));
 }
 
 #[test]
-fn hostile_nesting_and_length_are_refused() {
+fn rejects_excessive_nesting_and_length() {
     for opening in ["[", "(", "{:a ", "#{", "#t ", "#_ ", "^"] {
-        let error = rows(&opening.repeat(1_000_000)).expect_err("too deep");
+        let error = parse_rows(&opening.repeat(1_000_000)).expect_err("too deep");
         assert!(error.contains("nested more than 128 levels"), "{opening}: {error}");
     }
     let long = format!("{{:a {}}}", "1 ".repeat(ROW_VALUES_MAX + 1));
-    assert!(rows(&long).expect_err("too many").contains("more than 1048576 values"));
+    assert!(
+        parse_rows(&long)
+            .expect_err("too many")
+            .contains("more than 1048576 values")
+    );
     let long = format!("{{:a \"{}\"}}", "x".repeat(TOKEN_BYTES_MAX + 2));
-    assert!(rows(&long).expect_err("too long").contains("a string is longer than"));
+    assert!(
+        parse_rows(&long)
+            .expect_err("too long")
+            .contains("a string is longer than")
+    );
 }
 
 proptest::proptest! {
     /// With a buffer of one byte, every row goes through the general reader.
     #[test]
-    fn plain_rows_are_read_as_by_the_general_reader(
+    fn fast_path_matches_general_reader(
         words in proptest::collection::vec(0..24usize, 0..12),
         is_json: bool,
     ) {

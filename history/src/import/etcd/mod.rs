@@ -11,7 +11,7 @@
 //! operation. The response to a range of keys only has no values, which does not mean that the keys have none.
 
 use std::fs::File;
-use std::io::BufRead;
+use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use super::edn::Position;
@@ -19,15 +19,16 @@ use super::{ImportError, text};
 use crate::event::Event;
 use crate::fields::Fields;
 use crate::file::within;
-use crate::text::plural;
 use crate::value::Value;
 
+mod error;
 mod objects;
 mod operations;
 mod watches;
 mod wire;
 
-use objects::{NextObject, Objects};
+use error::ReportError;
+use objects::{JsonObjectSplitter, NextObject};
 use operations::Operations;
 use wire::{Answer, Content, Kv, Line, Operation, Range, Request, Txn, WatchEvent};
 
@@ -62,18 +63,20 @@ enum Client {
 }
 
 /// Receives an event, and may reject it with a reason.
-type EventCallback<'a> = dyn FnMut(Event) -> Result<(), String> + 'a;
+type EventCallback<'a> = dyn FnMut(Event) -> io::Result<()> + 'a;
 
 /// Reads one file, and passes on its events.
 pub(super) fn read(path: &Path, source: impl BufRead, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
-    lines(path, source, Watches::AsRanges, &mut recorded)?;
-    recorded.in_order(each).map_err(|what| foreign(path, 1, 1, what))
+    load_file(path, source, WatchMode::AsRanges, &mut recorded)?;
+    recorded
+        .emit_events_in_order(each)
+        .map_err(|error| import_error(path, 1, 1, error.to_string()))
 }
 
 /// Representation of watches.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Watches {
+enum WatchMode {
     /// Each event as a range that returns its key, for the specification `etcd-kv`.
     AsRanges,
     /// Each watch as an operation, for the specification `watch`.
@@ -85,29 +88,31 @@ enum Watches {
 pub fn read_watches(path: &Path) -> Result<Vec<Event>, ImportError> {
     let mut recorded = Operations::default();
     if path.is_dir() {
-        each_file(path, Watches::Whole, &mut recorded)?;
+        load_directory(path, WatchMode::Whole, &mut recorded)?;
     } else {
         let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
-        lines(path, text::open(path, file)?, Watches::Whole, &mut recorded)?;
+        load_file(path, text::open(path, file)?, WatchMode::Whole, &mut recorded)?;
     }
     let mut events = Vec::new();
     let mut each = |event| {
         events.push(event);
         Ok(())
     };
-    recorded.in_order(&mut each).map_err(|what| foreign(path, 1, 1, what))?;
+    recorded
+        .emit_events_in_order(&mut each)
+        .map_err(|error| import_error(path, 1, 1, error.to_string()))?;
     Ok(events)
 }
 
 /// Returns true if a directory has reports of clients.
 pub fn is_reports(directory: &Path) -> bool {
-    !files(directory).is_empty()
+    !report_files(directory).is_empty()
 }
 
 /// Reads the reports of all clients in a directory. Errors name the affected file, or the directory.
 pub fn read_reports(directory: &Path) -> Result<Vec<Event>, ImportError> {
     let mut events = Vec::new();
-    each_of_reports(directory, &mut |event| {
+    for_each_report_event(directory, &mut |event| {
         events.push(event);
         Ok(())
     })?;
@@ -115,25 +120,27 @@ pub fn read_reports(directory: &Path) -> Result<Vec<Event>, ImportError> {
 }
 
 /// Like [`read_reports`], but passes on each event.
-pub(super) fn each_of_reports(directory: &Path, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
+pub(super) fn for_each_report_event(directory: &Path, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
-    each_file(directory, Watches::AsRanges, &mut recorded)?;
-    recorded.in_order(each).map_err(|what| foreign(directory, 1, 1, what))
+    load_directory(directory, WatchMode::AsRanges, &mut recorded)?;
+    recorded
+        .emit_events_in_order(each)
+        .map_err(|error| import_error(directory, 1, 1, error.to_string()))
 }
 
-fn each_file(directory: &Path, watches: Watches, recorded: &mut Operations) -> Result<(), ImportError> {
-    for path in files(directory) {
+fn load_directory(directory: &Path, watches: WatchMode, recorded: &mut Operations) -> Result<(), ImportError> {
+    for path in report_files(directory) {
         let inside = within(directory, path.strip_prefix(directory).unwrap_or(&path));
         let file = inside
             .and_then(|_| File::open(&path))
             .map_err(|source| ImportError::io(&path, source))?;
-        lines(&path, text::open(&path, file)?, watches, recorded)?;
+        load_file(&path, text::open(&path, file)?, watches, recorded)?;
     }
     Ok(())
 }
 
 /// Returns the reports in a directory, sorted by name.
-fn files(directory: &Path) -> Vec<PathBuf> {
+fn report_files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("client-") {
@@ -150,7 +157,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn foreign(path: &Path, line: usize, column: usize, what: impl Into<String>) -> ImportError {
+fn import_error(path: &Path, line: usize, column: usize, what: impl Into<String>) -> ImportError {
     ImportError::Foreign {
         path: path.to_owned(),
         at: Position { line, column },
@@ -158,8 +165,13 @@ fn foreign(path: &Path, line: usize, column: usize, what: impl Into<String>) -> 
     }
 }
 
-fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Operations) -> Result<(), ImportError> {
-    let mut objects = Objects::new(source);
+fn load_file(
+    path: &Path,
+    source: impl BufRead,
+    watches: WatchMode,
+    recorded: &mut Operations,
+) -> Result<(), ImportError> {
+    let mut objects = JsonObjectSplitter::new(source);
     let mut text = Vec::new();
     loop {
         let found = objects
@@ -167,51 +179,48 @@ fn lines(path: &Path, source: impl BufRead, watches: Watches, recorded: &mut Ope
             .map_err(|source| ImportError::io(path, source))?;
         let begun = match found {
             NextObject::Object(line) => line,
-            NextObject::Other(line) => return Err(foreign(path, line, 1, "expected a JSON object")),
-            NextObject::TooLong(line) => return Err(foreign(path, line, 1, "the object is too large")),
+            NextObject::Other(line) => return Err(import_error(path, line, 1, "expected a JSON object")),
+            NextObject::TooLong(line) => return Err(import_error(path, line, 1, "the object is too large")),
             NextObject::End => return Ok(()),
         };
         let line: Line = serde_json::from_slice(&text).map_err(|error| {
             if let Err(wrong) = std::str::from_utf8(&text) {
                 let before = text[..wrong.valid_up_to()].iter().filter(|byte| **byte == b'\n');
-                return foreign(path, begun + before.count(), 1, text::not_utf8(&text));
+                return import_error(path, begun + before.count(), 1, text::invalid_utf8_message(&text));
             }
             let what = error.to_string();
             let position = format!(" at line {} column {}", error.line(), error.column());
             let what = what.strip_suffix(&position).unwrap_or(&what);
             let line = begun + error.line().saturating_sub(1);
-            foreign(
+            import_error(
                 path,
                 line,
                 error.column().max(1),
                 format!("not an etcd operation: {what}"),
             )
         })?;
-        one(line, watches, recorded).map_err(|what| foreign(path, begun, 1, what))?;
+        record_line(line, watches, recorded).map_err(|error| import_error(path, begun, 1, error.to_string()))?;
     }
 }
 
-fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), String> {
+fn record_line(line: Line, watches: WatchMode, recorded: &mut Operations) -> Result<(), ReportError> {
     if let (Some(request), Some(responses)) = (line.request, line.responses) {
         let client = Client::Watch(recorded.count());
-        if watches == Watches::Whole {
-            recorded.push(&watches::whole(client, request, responses)?);
+        if watches == WatchMode::Whole {
+            recorded.push(&watches::convert_watch(client, request, responses)?);
             return Ok(());
         }
         for response in responses {
             for event in response.events.into_iter().flatten() {
-                recorded.push(&seen(client, response.time, event)?);
+                recorded.push(&watch_event_as_read(client, response.time, event)?);
             }
         }
         return Ok(());
     }
     let (Some(client), Some(input), Some(output)) = (line.client_id, line.input, line.output) else {
-        return Err(
-            "expected an object with ClientId, Input, Call, Output and Return, or with Request and Responses"
-                .to_owned(),
-        );
+        return Err(ReportError::MissingFields);
     };
-    let Some((function, mut input, requests)) = request(input)? else {
+    let Some((function, mut input, requests)) = convert_request(input)? else {
         // A defragmentation changes nothing that is checked.
         return Ok(());
     };
@@ -229,14 +238,14 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
         }
         RecordedOutcome::Ok {
             revision: Some(output.revision).filter(|revision| *revision > 0),
-            output: answer(function, &requests, output)?,
+            output: convert_response(function, &requests, output)?,
         }
     };
     if matches!(ended, RecordedOutcome::Ok { .. }) && line.r#return < line.call {
-        return Err(format!(
-            "the operation ends at {}, before it starts at {}",
-            line.r#return, line.call
-        ));
+        return Err(ReportError::EndsBeforeStart {
+            start: line.call,
+            end: line.r#return,
+        });
     }
     recorded.push(&RecordedOperation {
         client: Client::Id(client),
@@ -250,14 +259,14 @@ fn one(line: Line, watches: Watches, recorded: &mut Operations) -> Result<(), St
 }
 
 /// Converts an event of a watch to a read of its key at its revision.
-fn seen(client: Client, time: i64, event: WatchEvent) -> Result<RecordedOperation, String> {
-    let event = event.flat();
+fn watch_event_as_read(client: Client, time: i64, event: WatchEvent) -> Result<RecordedOperation, ReportError> {
+    let event = event.into_flat_form();
     let revision: Value = event.revision.into();
     let kvs = match event.r#type.as_str() {
         "put-operation" | "put" => {
             let mut fields = Fields::from_iter([
                 ("key", Value::Text(event.key.clone())),
-                ("value", content(event.value)),
+                ("value", value_or_hash(event.value)),
                 ("mod", revision.clone()),
             ]);
             if event.is_create {
@@ -267,7 +276,7 @@ fn seen(client: Client, time: i64, event: WatchEvent) -> Result<RecordedOperatio
             vec![Value::Map(fields)]
         }
         "delete-operation" | "delete" => Vec::new(),
-        other => return Err(format!("expected put-operation or delete-operation, found {other:?}")),
+        other => return Err(ReportError::UnknownEventType(other.to_owned())),
     };
     Ok(RecordedOperation {
         client,
@@ -293,11 +302,11 @@ enum RequestKind {
     Delete,
 }
 
-type Branches = [Vec<RequestKind>; 2];
+type BranchRequestKinds = [Vec<RequestKind>; 2];
 
 /// Returns function, input, and the kinds of requests in both branches; `None` if there is nothing to check.
-fn request(request: Request) -> Result<Option<(&'static str, Value, Branches)>, String> {
-    let missing = || format!("a request of type {:?} has no content", request.r#type);
+fn convert_request(request: Request) -> Result<Option<(&'static str, Value, BranchRequestKinds)>, ReportError> {
+    let missing = || ReportError::EmptyRequest(request.r#type.clone());
     let no_branches = [Vec::new(), Vec::new()];
     Ok(Some(match request.r#type.as_str() {
         "range" => {
@@ -305,7 +314,7 @@ fn request(request: Request) -> Result<Option<(&'static str, Value, Branches)>, 
             let keys_only = content.keys_only;
             (
                 "range",
-                range(content),
+                range_input(content),
                 [vec![RequestKind::Range { keys_only }], Vec::new()],
             )
         }
@@ -322,19 +331,15 @@ fn request(request: Request) -> Result<Option<(&'static str, Value, Branches)>, 
             ("compact", Value::map([("revision", revision.into())]), no_branches)
         }
         "defragment" => return Ok(None),
-        "txn" => txn(request.txn.ok_or_else(missing)?)?,
-        other => {
-            return Err(format!(
-                "expected a request of type range, txn, leaseGrant, leaseRevoke, compact or defragment, found {other:?}"
-            ));
-        }
+        "txn" => convert_txn(request.txn.ok_or_else(missing)?)?,
+        other => return Err(ReportError::UnknownRequestType(other.to_owned())),
     }))
 }
 
-fn txn(txn: Txn) -> Result<(&'static str, Value, Branches), String> {
+fn convert_txn(txn: Txn) -> Result<(&'static str, Value, BranchRequestKinds), ReportError> {
     let conditions = txn.conditions.unwrap_or_default();
-    let branch = |operations: Option<Vec<Operation>>| -> Result<(Vec<Value>, Vec<RequestKind>), String> {
-        let operations = operations.unwrap_or_default().into_iter().map(operation);
+    let branch = |operations: Option<Vec<Operation>>| -> Result<(Vec<Value>, Vec<RequestKind>), ReportError> {
+        let operations = operations.unwrap_or_default().into_iter().map(convert_operation);
         Ok(operations.collect::<Result<Vec<_>, _>>()?.into_iter().unzip())
     };
     let (mut then, then_kinds) = branch(txn.operations_on_success)?;
@@ -376,19 +381,19 @@ fn txn(txn: Txn) -> Result<(&'static str, Value, Branches), String> {
     Ok(("txn", input, kinds))
 }
 
-fn operation(operation: Operation) -> Result<(Value, RequestKind), String> {
-    let operation = nested(operation);
+fn convert_operation(operation: Operation) -> Result<(Value, RequestKind), ReportError> {
+    let operation = to_nested_form(operation);
     Ok(match operation.r#type.as_str() {
         "range-operation" => {
             let keys_only = operation.range.keys_only;
             (
-                Value::map([("range", range(operation.range))]),
+                Value::map([("range", range_input(operation.range))]),
                 RequestKind::Range { keys_only },
             )
         }
         "put-operation" => {
             let put = operation.put;
-            let mut fields = Fields::from_iter([("key", Value::Text(put.key)), ("value", content(put.value))]);
+            let mut fields = Fields::from_iter([("key", Value::Text(put.key)), ("value", value_or_hash(put.value))]);
             if put.lease != 0 {
                 fields.insert("lease", put.lease.into());
             }
@@ -398,16 +403,12 @@ fn operation(operation: Operation) -> Result<(Value, RequestKind), String> {
             let input = Value::map([("key", operation.delete.key.into())]);
             (Value::map([("delete", input)]), RequestKind::Delete)
         }
-        other => {
-            return Err(format!(
-                "expected range-operation, put-operation or delete-operation, found {other:?}"
-            ));
-        }
+        other => return Err(ReportError::UnknownOperationType(other.to_owned())),
     })
 }
 
 /// Converts an operation to the nested form. Until 2023, the fields of all types were side by side.
-fn nested(mut operation: Operation) -> Operation {
+fn to_nested_form(mut operation: Operation) -> Operation {
     let key = std::mem::take(&mut operation.key);
     match operation.r#type.as_str() {
         "put" => {
@@ -443,7 +444,7 @@ fn prefix_end(prefix: &str) -> String {
     String::from_utf8(end).unwrap_or_default()
 }
 
-fn range(range: Range) -> Value {
+fn range_input(range: Range) -> Value {
     let mut fields = Fields::from_iter([("key", Value::Text(range.start))]);
     if !range.end.is_empty() {
         fields.insert("end", range.end.into());
@@ -457,7 +458,7 @@ fn range(range: Range) -> Value {
 }
 
 /// Returns a value, or its hash if it is long.
-fn content(content: Content) -> Value {
+fn value_or_hash(content: Content) -> Value {
     let Content { value, hash } = content;
     if hash == 0 && value.len() < HASHED_BYTES_MIN {
         return Value::Text(value);
@@ -472,29 +473,28 @@ fn content(content: Content) -> Value {
     Value::map([("hash", i64::from(hash).into())])
 }
 
-fn answer(function: &str, requests: &Branches, answer: Answer) -> Result<Value, String> {
+fn convert_response(function: &str, requests: &BranchRequestKinds, answer: Answer) -> Result<Value, ReportError> {
     Ok(match function {
         "range" => {
-            let range = answer.range.ok_or("a range request has no response")?;
+            let range = answer.range.ok_or(ReportError::MissingResponse("range"))?;
             let keys_only = matches!(requests[0][..], [RequestKind::Range { keys_only: true }]);
-            ranged(range.kvs, range.count, keys_only)
+            range_output(range.kvs, range.count, keys_only)
         }
         "put" | "delete" | "txn" => {
-            let txn = answer.txn.ok_or("a txn request has no response")?;
+            let txn = answer.txn.ok_or(ReportError::MissingResponse("txn"))?;
             let kinds = &requests[usize::from(txn.failure)];
             let results = txn.results.unwrap_or_default();
             if results.len() != kinds.len() {
-                return Err(format!(
-                    "a txn has {}, but {}",
-                    plural(kinds.len(), "operation"),
-                    plural(results.len(), "result")
-                ));
+                return Err(ReportError::ResultCountMismatch {
+                    operations: kinds.len(),
+                    results: results.len(),
+                });
             }
             let mut responses: Vec<Value> = kinds
                 .iter()
                 .zip(results)
                 .map(|(kind, result)| match kind {
-                    RequestKind::Range { keys_only } => ranged(result.kvs, result.count, *keys_only),
+                    RequestKind::Range { keys_only } => range_output(result.kvs, result.count, *keys_only),
                     RequestKind::Put => Value::Null,
                     RequestKind::Delete => Value::map([("deleted", result.deleted.into())]),
                 })
@@ -512,12 +512,12 @@ fn answer(function: &str, requests: &Branches, answer: Answer) -> Result<Value, 
     })
 }
 
-fn ranged(kvs: Option<Vec<Kv>>, count: i64, keys_only: bool) -> Value {
+fn range_output(kvs: Option<Vec<Kv>>, count: i64, keys_only: bool) -> Value {
     let kv = |kv: Kv| {
         let mut fields = Fields::from_iter([("key", Value::Text(kv.key))]);
         // The tests' model returns a value for a single key even if only keys were requested.
         if !keys_only {
-            fields.insert("value", content(kv.value));
+            fields.insert("value", value_or_hash(kv.value));
         }
         for (name, number) in [("mod", kv.mod_revision), ("version", kv.version)] {
             if number != 0 {
@@ -558,13 +558,13 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_is_read_whole_for_its_own_specification() {
+    fn watch_specification_gets_one_operation_per_watch() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let watch = r#"{"Request":{"Key":"/a","Revision":0,"WithPrefix":true,"WithPrevKV":true},"Responses":[{"Events":[{"Type":"put-operation","Key":"/ab","Value":{"Value":"1"},"Revision":7,"IsCreate":true},{"Type":"delete-operation","Key":"/ab","Revision":8,"PrevValue":{"Value":"1"}}],"Revision":8,"Time":45},{"IsProgressNotify":true,"Revision":9,"Time":50}]}"#;
         std::fs::write(file.path(), watch).expect("writes");
         let events = read_watches(file.path()).expect("reads");
         assert_eq!(
-            described(&events),
+            describe_operations(&events),
             [
                 "watch {watches [{end /b, key /a, revision 0}]} Ok {responses [{created true, revision 6, watch 1} {events [{put [/ab \
                  \"1\" 7 7 1 0]} {delete [/ab 8], prev [/ab \"1\" 0 0 0 0]}], revision 8, watch 1} {revision 9, watch 1}]}"
@@ -572,7 +572,7 @@ mod tests {
         );
     }
 
-    fn described(events: &[Event]) -> Vec<String> {
+    fn describe_operations(events: &[Event]) -> Vec<String> {
         let one = |operation: crate::Operation| {
             let revision = operation
                 .revision
@@ -586,10 +586,10 @@ mod tests {
     }
 
     #[test]
-    fn operations_of_the_robustness_tests_become_those_of_etcd_kv() {
+    fn converts_robustness_operations_to_etcd_kv() {
         let events = read(Path::new("operations.json"), OPERATIONS.as_bytes()).expect("reads");
         assert_eq!(
-            described(&events),
+            describe_operations(&events),
             [
                 r#"put {key a, value "1"} Ok nil @2"#,
                 "put {key a, value x} Info nil",
@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_reports_is_put_together() {
+    fn merges_directory_of_reports() {
         let directory = tempfile::tempdir().expect("a directory");
         for (client, name, text) in [
             ("client-1", "watch.json", WATCH),
@@ -618,7 +618,7 @@ mod tests {
             std::fs::write(directory.path().join(client).join(name), text).expect("writes");
         }
         assert!(is_reports(directory.path()) && !is_reports(&directory.path().join("client-1")));
-        let described = described(&read_reports(directory.path()).expect("reads"));
+        let described = describe_operations(&read_reports(directory.path()).expect("reads"));
         assert_eq!(described.len(), 7, "{described:#?}");
         assert_eq!(
             described[3],
@@ -627,9 +627,9 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_known_by_their_hash() {
+    fn long_values_are_hashed() {
         let long = |value: &str, hash| {
-            content(Content {
+            value_or_hash(Content {
                 value: value.to_owned(),
                 hash,
             })
@@ -638,13 +638,13 @@ mod tests {
         assert_eq!(long("", 7), Value::map([("hash", Value::Int(7))]));
         assert_eq!(
             long("aaaaaaaaaaaaaaaaaaaa", 0),
-            long("", fnv_by_hand("aaaaaaaaaaaaaaaaaaaa"))
+            long("", reference_fnv("aaaaaaaaaaaaaaaaaaaa"))
         );
         assert_eq!(long("short", 0), Value::Text("short".to_owned()));
-        assert_eq!(fnv_by_hand("a"), 0xe40c_292c, "a published value of FNV-1a");
+        assert_eq!(reference_fnv("a"), 0xe40c_292c, "a published value of FNV-1a");
     }
 
-    fn fnv_by_hand(text: &str) -> u32 {
+    fn reference_fnv(text: &str) -> u32 {
         let mut hash = 2_166_136_261_u64;
         for byte in text.bytes() {
             hash = (hash ^ u64::from(byte)) * 16_777_619 % (1 << 32);
@@ -653,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line() {
+    fn errors_have_line_numbers() {
         for (text, expected) in [
             ("{\"ClientId\":1}", "x:1:1: expected an object with ClientId"),
             ("\n{\"ClientId\":", "x:2:12: not an etcd operation"),

@@ -6,7 +6,7 @@ use std::io::{self, BufRead};
 const OBJECT_BYTES_MAX: usize = 256 << 20;
 
 /// Splits a source into objects.
-pub(super) struct Objects<R> {
+pub(super) struct JsonObjectSplitter<R> {
     source: R,
     /// Number of the current line, from 1.
     line: usize,
@@ -24,7 +24,7 @@ pub(super) enum NextObject {
     End,
 }
 
-impl<R: BufRead> Objects<R> {
+impl<R: BufRead> JsonObjectSplitter<R> {
     pub fn new(source: R) -> Self {
         Self { source, line: 1 }
     }

@@ -6,9 +6,10 @@ use std::mem;
 
 use serde::de::IgnoredAny;
 
-use super::super::reading::{Clients, Processes, TimedRow, Times, timed};
+use super::super::reading::{ClientProcesses, Clients, TimeConverter, TimedRow, order_timed_rows};
+use super::error::ReportError;
 use super::{Client, EventCallback, RecordedOperation, RecordedOutcome};
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, ended};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, completion_event};
 use crate::id::{NodeId, Revision, Seq};
 use crate::value::Value;
 
@@ -64,7 +65,7 @@ impl Operations {
     }
 
     /// Passes on the events of all operations in one order. An error concerns the whole report.
-    pub fn in_order(&self, each: &mut EventCallback<'_>) -> Result<(), String> {
+    pub fn emit_events_in_order(&self, each: &mut EventCallback<'_>) -> Result<(), ReportError> {
         let mut clients = Clients {
             free: self.clients.len() as u32,
             ..Clients::default()
@@ -81,20 +82,20 @@ impl Operations {
             })
         });
         let marks: Vec<TimedRow<'_>> = marks.collect();
-        let mut times = Times::since_first(marks.iter().map(|mark| mark.time_ns));
-        let order = timed(&marks, &mut clients);
-        let mut processes = Processes::default();
+        let mut times = TimeConverter::since_first(marks.iter().map(|mark| mark.time_ns));
+        let order = order_timed_rows(&marks, &mut clients);
+        let mut processes = ClientProcesses::default();
         let mut has_begun = vec![false; self.heads.len()];
         for (index, (mark, client)) in order.into_iter().enumerate() {
             let seq = Seq(index as u64);
-            let time_ns = times.of_row(Some(marks[mark as usize].time_ns), seq);
+            let time_ns = times.row_time_ns(Some(marks[mark as usize].time_ns), seq);
             let number = mark as usize / 2;
             let head = &self.heads[number];
             let from = number.checked_sub(1).map_or(0, |before| self.heads[before].until);
             let values = &self.values[from..head.until];
             let event = match mem::replace(&mut has_begun[number], true) {
                 false => {
-                    let (input, ..): (Value, IgnoredAny, IgnoredAny, IgnoredAny) = read(values);
+                    let (input, ..): (Value, IgnoredAny, IgnoredAny, IgnoredAny) = decode_values(values);
                     Event::Invoke(Invocation {
                         seq,
                         time_ns,
@@ -105,7 +106,7 @@ impl Operations {
                     })
                 }
                 true => {
-                    let (_, output, revision, cause): (IgnoredAny, _, Option<_>, Option<_>) = read(values);
+                    let (_, output, revision, cause): (IgnoredAny, _, Option<_>, Option<_>) = decode_values(values);
                     let code = CauseCode::Unknown;
                     let completion = Completion {
                         output,
@@ -113,12 +114,12 @@ impl Operations {
                         cause: cause.map(|text| Cause { code, text }),
                         ..Completion::new(seq, time_ns, processes.end(client, head.ending))
                     };
-                    ended(head.ending, completion)
+                    completion_event(head.ending, completion)
                 }
             };
-            each(event)?;
+            each(event).map_err(ReportError::EventRejected)?;
             if clients.free == u32::MAX {
-                return Err("too many clients".to_owned());
+                return Err(ReportError::TooManyClients);
             }
         }
         Ok(())
@@ -126,6 +127,6 @@ impl Operations {
 }
 
 /// Reads the values of an operation.
-fn read<'a, T: serde::Deserialize<'a>>(values: &'a [u8]) -> T {
+fn decode_values<'a, T: serde::Deserialize<'a>>(values: &'a [u8]) -> T {
     serde_json::from_slice(values).expect("they were written here")
 }

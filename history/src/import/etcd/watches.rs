@@ -1,13 +1,14 @@
 //! Converts watches of the robustness tests to the form of the workload `watch`.
 
+use super::error::ReportError;
 use super::wire::{Watch, WatchAnswer, WatchEvent};
-use super::{Client, RecordedOperation, RecordedOutcome, content, prefix_end};
+use super::{Client, RecordedOperation, RecordedOutcome, prefix_end, value_or_hash};
 use crate::fields::Fields;
 use crate::value::Value;
 
 impl WatchEvent {
     /// Converts an event to the flat form. Until 2023, it contained an operation.
-    pub fn flat(mut self) -> Self {
+    pub fn into_flat_form(mut self) -> Self {
         if let Some(op) = self.op.take() {
             self.r#type = op.r#type;
             self.key = op.key;
@@ -18,7 +19,11 @@ impl WatchEvent {
 }
 
 /// Converts a watch with all its responses to one operation, on its own stream.
-pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>) -> Result<RecordedOperation, String> {
+pub(super) fn convert_watch(
+    client: Client,
+    request: Watch,
+    responses: Vec<WatchAnswer>,
+) -> Result<RecordedOperation, ReportError> {
     let times = || responses.iter().map(|response| response.time);
     let call = times().min().unwrap_or(0);
     let end = times().max().unwrap_or(0);
@@ -39,7 +44,7 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
             .events
             .into_iter()
             .flatten()
-            .map(event)
+            .map(convert_watch_event)
             .collect::<Result<_, _>>()?;
         if !events.is_empty() {
             fields.insert("events", Value::List(events));
@@ -75,15 +80,15 @@ pub(super) fn whole(client: Client, request: Watch, responses: Vec<WatchAnswer>)
     })
 }
 
-fn event(event: WatchEvent) -> Result<Value, String> {
-    let event = event.flat();
+fn convert_watch_event(event: WatchEvent) -> Result<Value, ReportError> {
+    let event = event.into_flat_form();
     let key = Value::from(event.key.as_str());
     let mut fields = match event.r#type.as_str() {
         "put-operation" | "put" => {
             let [created, version] = if event.is_create { [event.revision, 1] } else { [0, 0] };
             let kv = vec![
                 key.clone(),
-                content(event.value),
+                value_or_hash(event.value),
                 created.into(),
                 event.revision.into(),
                 version.into(),
@@ -94,11 +99,11 @@ fn event(event: WatchEvent) -> Result<Value, String> {
         "delete-operation" | "delete" => {
             Fields::from_iter([("delete", Value::List(vec![key.clone(), event.revision.into()]))])
         }
-        other => return Err(format!("expected put-operation or delete-operation, found {other:?}")),
+        other => return Err(ReportError::UnknownEventType(other.to_owned())),
     };
     if let Some(before) = event.prev_value {
         let unknown = || Value::Int(0);
-        let kv = vec![key, content(before), unknown(), unknown(), unknown(), unknown()];
+        let kv = vec![key, value_or_hash(before), unknown(), unknown(), unknown(), unknown()];
         fields.insert("prev", Value::List(kv));
     }
     Ok(Value::Map(fields))

@@ -2,9 +2,9 @@
 
 use super::super::edn::Edn;
 use super::super::mapping::{Mapping, Section};
-use super::super::reading::{LOG_FUNCTIONS, word};
-use super::super::vocabulary::{Role, normalized};
-use super::{Field, FieldId, FieldTable, Scope};
+use super::super::reading::{LOG_FUNCTIONS, mapping_entry_name};
+use super::super::vocabulary::{Role, normalize_name};
+use super::{Field, FieldId, FieldScope, FieldTable};
 
 fn role_of(normalized_name: &str) -> Option<Role> {
     match normalized_name {
@@ -16,7 +16,7 @@ fn role_of(normalized_name: &str) -> Option<Role> {
 }
 
 /// Returns true for Jepsen's form of an operation on a log: a list of steps such as `[:poll]`.
-fn is_steps(value: &Edn) -> bool {
+fn is_jepsen_step_list(value: &Edn) -> bool {
     let Edn::List(steps) = value else { return false };
     let Some(Edn::List(step)) = steps.first() else {
         return false;
@@ -35,36 +35,38 @@ impl Field {
 impl FieldTable {
     /// Returns true if a row is an operation on a log, and not in Jepsen's form. If so, replaces its request and its
     /// response with the fields in them.
-    pub(super) fn open_log_row(&mut self, row: &mut Vec<(FieldId, Edn)>, mapping: &Mapping) -> bool {
+    pub(super) fn flatten_if_log_row(&mut self, row: &mut Vec<(FieldId, Edn)>, mapping: &Mapping) -> bool {
         let is_log_function = |(id, value): &(FieldId, Edn)| {
             if !matches!(self[*id].role, Some(Role::Function | Role::Type)) {
                 return false;
             }
             let name = match value {
                 Edn::Text(name) | Edn::Keyword(name) => mapping.get(Section::Functions, name).unwrap_or(name),
-                number => mapping.get(Section::Functions, &word(number)).unwrap_or_default(),
+                number => mapping
+                    .get(Section::Functions, &mapping_entry_name(number))
+                    .unwrap_or_default(),
             };
             LOG_FUNCTIONS.iter().any(|function| function.eq_ignore_ascii_case(name))
         };
-        if !row.iter().any(is_log_function) || row.iter().any(|(_, value)| is_steps(value)) {
+        if !row.iter().any(is_log_function) || row.iter().any(|(_, value)| is_jepsen_step_list(value)) {
             return false;
         }
 
         let has_type = row.iter().any(|(id, _)| self[*id].role == Some(Role::Type));
         let is_group = |(id, value): &mut (FieldId, Edn)| {
             let Edn::Map(pairs) = value else { return false };
-            let is_request_or_response = self[*id].parent.is_none() && self[*id].inner_scope() != Scope::Row;
+            let is_request_or_response = self[*id].parent.is_none() && self[*id].inner_scope() != FieldScope::Row;
             // An export has the request or the response as the value of a row.
             let is_exported = self[*id].is_jepsen && pairs.len() == 1 && has_type;
             (is_request_or_response || is_exported)
                 && pairs
                     .iter()
-                    .any(|(name, _)| role_of(&normalized(&word(name))).is_some())
+                    .any(|(name, _)| role_of(&normalize_name(&mapping_entry_name(name))).is_some())
         };
         let groups: Vec<_> = row.extract_if(.., is_group).collect();
         for (id, group) in groups {
             if let Edn::Map(pairs) = group {
-                self.append(row, Some(id), pairs, mapping);
+                self.append_fields(row, Some(id), pairs, mapping);
             }
         }
         true

@@ -5,7 +5,9 @@ use super::super::fields::FieldTable;
 use super::super::interpretation::Ambiguity;
 use super::super::mapping::{Mapping, OTHER_ERRORS, Section};
 use super::super::reading::is_write;
-use super::{Case, Meaning, Signal, Weight, WeightedMeaning, doubt_in, is_error, known_word};
+use super::{
+    Meaning, OutcomeCase, Precedence, Signal, WeightedMeaning, find_indeterminate_phrase, is_error, known_word_meaning,
+};
 
 /// The meaning of all signals of a row together.
 #[derive(Debug)]
@@ -17,15 +19,15 @@ pub(super) struct CombinedOutcome {
     alternative: Option<Meaning>,
 }
 
-impl Case {
+impl OutcomeCase {
     /// Returns the outcome that overrides the decisive signal, if there is one.
-    pub(super) fn combine(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
-        self.contradiction(fields, mapping)
-            .or_else(|| self.by_default(fields, mapping))
+    pub(super) fn combine_signals(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
+        self.find_contradiction(fields, mapping)
+            .or_else(|| self.default_error_outcome(fields, mapping))
     }
 
     /// Returns the question about signals that contradict each other, unless the mapping has answered it.
-    pub(super) fn conflict(&self) -> Option<Ambiguity> {
+    pub(super) fn conflict_ambiguity(&self) -> Option<Ambiguity> {
         let combined = self.combined.as_ref()?;
         Some(Ambiguity {
             at: self.first,
@@ -43,10 +45,10 @@ impl Case {
     }
 
     /// Finds a definite failure with a timeout, or a success with an error. Such an operation is indeterminate.
-    fn contradiction(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
+    fn find_contradiction(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
         let index = self.decisive?;
         let definite = self.meanings[index]?;
-        let is_success = definite.weight == Weight::Success;
+        let is_success = definite.weight == Precedence::Success;
         // A read that did not succeed has no effect either way.
         let is_failure = definite.meaning == Meaning::Fail && !matches!(self.function.usual, "read" | "get");
         if !is_success && !is_failure {
@@ -57,8 +59,9 @@ impl Case {
             .weighted_signals()
             .filter(|(_, weighted)| weighted.meaning == Meaning::Info);
         let (doubt, is_doubt_stated) = doubts.find_map(|(signal, weighted)| {
-            let is_failure = is_error(&signal.word) || known_word(&signal.word) == Some(Meaning::Fail);
-            let doubt = doubt_in(&signal.entry_name(fields)).or((is_success && is_failure).then_some("error"))?;
+            let is_failure = is_error(&signal.word) || known_word_meaning(&signal.word) == Some(Meaning::Fail);
+            let doubt = find_indeterminate_phrase(&signal.entry_name(fields))
+                .or((is_success && is_failure).then_some("error"))?;
             Some((doubt, weighted.is_stated))
         })?;
 
@@ -83,7 +86,7 @@ impl Case {
     }
 
     /// Applies the mapping's default to an error without an entry. A timeout stays indeterminate.
-    fn by_default(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
+    fn default_error_outcome(&self, fields: &FieldTable, mapping: &Mapping) -> Option<CombinedOutcome> {
         let names = [
             format!("{}: {OTHER_ERRORS}", self.function.name),
             OTHER_ERRORS.to_owned(),
@@ -99,8 +102,9 @@ impl Case {
                 && !weighted.is_stated
                 && !matches!(signal.word, Edn::Nil | Edn::Bool(false))
         });
-        let is_explained =
-            errors().any(|(signal, weighted)| weighted.is_stated || doubt_in(&signal.entry_name(fields)).is_some());
+        let is_explained = errors().any(|(signal, weighted)| {
+            weighted.is_stated || find_indeterminate_phrase(&signal.entry_name(fields)).is_some()
+        });
         let is_read = !is_write(self.function.usual) && !matches!(self.function.usual, "txn" | "send");
 
         let applies = match self.meaning() {

@@ -86,7 +86,7 @@ impl Clients {
     }
 
     /// Returns a note that gives the numbers of named clients.
-    pub(super) fn note(&self) -> Option<String> {
+    pub(super) fn numbering_note(&self) -> Option<String> {
         const SHOWN_MAX: usize = 10;
         let shown: Vec<String> = self
             .named
@@ -103,7 +103,7 @@ impl Clients {
 }
 
 /// Numbers the clients that have names, and distinguishes them from the nemesis.
-pub(super) fn assign_numbers(rows: &mut Rows) -> Clients {
+pub(super) fn assign_client_numbers(rows: &mut Rows) -> Clients {
     let numbers = rows.heads.iter().filter_map(|head| match head.who {
         ProcessKey::Number(number) => Some(number),
         _ => None,

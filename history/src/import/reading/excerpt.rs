@@ -24,10 +24,10 @@ use crate::value::Value;
 /// Evidence in an excerpt for the state before it.
 #[derive(Debug, Default)]
 pub(super) struct PriorState {
-    objects: BTreeMap<Object, ObjectValues>,
+    objects: BTreeMap<ObjectKey, ObjectValues>,
     open: BTreeMap<ProcessId, Invocation>,
     /// The locks that are held, with their holders.
-    held: BTreeSet<(ProcessId, Object)>,
+    held: BTreeSet<(ProcessId, ObjectKey)>,
     /// Functions that clients called.
     functions: BTreeSet<String>,
     /// The writes of transactions: function and step name, with true for those that write to lists.
@@ -38,7 +38,7 @@ pub(super) struct PriorState {
 }
 
 /// An object: its key, and true if transactions use it.
-type Object = (Option<Value>, bool);
+type ObjectKey = (Option<Value>, bool);
 
 /// The values that were written to an object, and those that were seen in it.
 #[derive(Debug, Default)]
@@ -55,11 +55,11 @@ struct ObjectValues {
 }
 
 impl ObjectValues {
-    fn write(&mut self, value: &Value, begun: Seq) {
+    fn record_write(&mut self, value: &Value, begun: Seq) {
         self.written.entry(value.clone()).or_insert(begun);
     }
 
-    fn see(&mut self, value: &Value, begun: Seq, ended: Seq) {
+    fn record_read(&mut self, value: &Value, begun: Seq, ended: Seq) {
         let (values, is_part) = match value {
             Value::List(values) | Value::Set(values) => (values.as_slice(), true),
             Value::Null | Value::Map(_) => return,
@@ -73,7 +73,7 @@ impl ObjectValues {
     }
 
     /// Returns the values that may have been there before the excerpt, with true for one of several.
-    fn earlier(&self) -> impl Iterator<Item = (&Value, bool)> {
+    fn possible_prior_values(&self) -> impl Iterator<Item = (&Value, bool)> {
         self.values.iter().filter_map(|(value, (begun, ended, is_part))| {
             let may_be = match self.written.get(value) {
                 None => true,
@@ -86,7 +86,7 @@ impl ObjectValues {
 }
 
 /// Returns the parts of a step of a transaction.
-fn parts(step: &Value) -> Option<(&Value, &Value, &Value)> {
+fn step_parts(step: &Value) -> Option<(&Value, &Value, &Value)> {
     match step {
         Value::List(parts) => match parts.as_slice() {
             [name, key, value] if name.as_name().is_some() => Some((name, key, value)),
@@ -96,12 +96,12 @@ fn parts(step: &Value) -> Option<(&Value, &Value, &Value)> {
     }
 }
 
-fn steps(value: Option<&Value>) -> impl Iterator<Item = (&Value, &Value, &Value)> {
+fn transaction_steps(value: Option<&Value>) -> impl Iterator<Item = (&Value, &Value, &Value)> {
     let list = match value {
-        Some(Value::List(steps)) if steps.iter().all(|step| parts(step).is_some()) => steps.as_slice(),
+        Some(Value::List(steps)) if steps.iter().all(|step| step_parts(step).is_some()) => steps.as_slice(),
         _ => &[],
     };
-    list.iter().filter_map(parts)
+    list.iter().filter_map(step_parts)
 }
 
 fn is_read(step: &Value) -> bool {
@@ -110,16 +110,16 @@ fn is_read(step: &Value) -> bool {
 
 impl PriorState {
     /// Takes an event of the excerpt into account.
-    pub fn event(&mut self, event: &Event, at: Position) {
+    pub fn record_event(&mut self, event: &Event, at: Position) {
         self.first.get_or_insert((at, event.time_ns()));
         match event {
             Event::Invoke(invocation) => {
-                self.begins(invocation);
+                self.record_invocation(invocation);
                 self.open.insert(invocation.process, invocation.clone());
             }
             Event::Ok(completion) => {
                 if let Some(invocation) = self.open.remove(&completion.process) {
-                    self.ends(&invocation, &completion.output, completion.seq);
+                    self.record_completion(&invocation, &completion.output, completion.seq);
                 }
             }
             Event::Fail(completion) | Event::Info(completion) => {
@@ -129,7 +129,7 @@ impl PriorState {
         }
     }
 
-    fn begins(&mut self, invocation: &Invocation) {
+    fn record_invocation(&mut self, invocation: &Invocation) {
         let Invocation {
             seq,
             process,
@@ -147,27 +147,27 @@ impl PriorState {
             }
             ("release", _) if self.held.remove(&(*process, object.clone())) => {}
             ("release", _) => self.objects.entry(object).or_default().is_held = true,
-            (_, value) if steps(value).next().is_some() => {
-                for (name, key, value) in steps(value).filter(|(name, ..)| !is_read(name)) {
+            (_, value) if transaction_steps(value).next().is_some() => {
+                for (name, key, value) in transaction_steps(value).filter(|(name, ..)| !is_read(name)) {
                     let is_list = name.as_text().is_some_and(|name| name.ends_with("append"));
                     self.steps
                         .entry(is_list)
                         .or_insert_with(|| (function.clone(), name.clone()));
                     let object = self.objects.entry((Some(key.clone()), true)).or_default();
-                    object.write(value, *seq);
+                    object.record_write(value, *seq);
                 }
             }
-            (_, Some(value)) => self.objects.entry(object).or_default().write(value, *seq),
+            (_, Some(value)) => self.objects.entry(object).or_default().record_write(value, *seq),
             _ => {}
         }
     }
 
-    fn ends(&mut self, begun: &Invocation, output: &Value, ended: Seq) {
-        let is_transaction = steps(begun.input.get("value")).next().is_some();
+    fn record_completion(&mut self, begun: &Invocation, output: &Value, ended: Seq) {
+        let is_transaction = transaction_steps(begun.input.get("value")).next().is_some();
         if is_transaction {
-            for (_, key, value) in steps(Some(output)).filter(|(name, ..)| is_read(name)) {
+            for (_, key, value) in transaction_steps(Some(output)).filter(|(name, ..)| is_read(name)) {
                 let object = self.objects.entry((Some(key.clone()), true)).or_default();
-                object.see(value, begun.seq, ended);
+                object.record_read(value, begun.seq, ended);
             }
             return;
         }
@@ -179,19 +179,19 @@ impl PriorState {
             "write" | "put" | "cas" => {
                 object.replaced.get_or_insert(ended);
                 if let Some(expected) = begun.input.get("expect") {
-                    object.see(expected, begun.seq, ended);
+                    object.record_read(expected, begun.seq, ended);
                 }
             }
             "read" | "get" | "dequeue" | "drain" => {
                 self.has_numbers |= matches!(output, Value::Int(_));
-                object.see(output, begun.seq, ended);
+                object.record_read(output, begun.seq, ended);
             }
             _ => {}
         }
     }
 
     /// Returns the writes that may have come before the excerpt, each with the position of the excerpt's first row.
-    pub fn events(self, clients: &mut Clients) -> Result<Vec<(Event, Position)>, RowError> {
+    pub fn prior_write_events(self, clients: &mut Clients) -> Result<Vec<(Event, Position)>, RowError> {
         let Some((at, time_ns)) = self.first else {
             return Ok(Vec::new());
         };
@@ -207,7 +207,7 @@ impl PriorState {
         let mut writes: Vec<(String, Value)> = Vec::new();
         for ((key, is_of_transactions), seen) in &self.objects {
             let on_key = || key.iter().map(|key| ("key", key.clone()));
-            for (value, is_part) in seen.earlier() {
+            for (value, is_part) in seen.possible_prior_values() {
                 if *is_of_transactions {
                     let (function, name) = self.steps.get(&is_part).cloned().unwrap_or_else(|| {
                         let step = if is_part { ":append" } else { ":w" };

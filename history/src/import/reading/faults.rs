@@ -4,7 +4,7 @@
 //! until something ends it: `:stop` ends `:start`, `:stop-partition` ends `:start-partition`, `:start` ends `:kill`,
 //! `:resume` ends `:pause`, and so on. A fault that nothing can end is over as soon as it is applied.
 
-use super::{Row, shortened};
+use super::{Row, abbreviate};
 use crate::event::{Ending, Event, NemesisAction, NemesisEvent};
 use crate::fault::{Fault, FaultKind};
 use crate::id::{NodeId, Seq};
@@ -62,15 +62,18 @@ impl Faults {
         let name = name.as_str();
         let said = match &row.error {
             Some(error) => error.clone(),
-            None => shortened(&row.value),
+            None => abbreviate(&row.value),
         };
         match self.pending.take().filter(|pending| pending.name == name) {
             None => {
-                let ended: Vec<(u32, String)> = self.lasting.extract_if(.., |(_, begun)| ends(name, begun)).collect();
+                let ended: Vec<(u32, String)> = self
+                    .lasting
+                    .extract_if(.., |(_, begun)| ends_fault(name, begun))
+                    .collect();
                 for (step, name) in &ended {
                     add(*step, name, NemesisAction::Stop, Vec::new(), &said);
                 }
-                let is_end = !ended.is_empty() || is_end(name);
+                let is_end = !ended.is_empty() || is_healing_action(name);
                 let steps = match is_end {
                     true => ended,
                     false => {
@@ -101,7 +104,7 @@ impl Faults {
                     NemesisAction::Error
                 };
                 for (step, name) in steps {
-                    add(step, &name, action, nodes(&row), &said);
+                    add(step, &name, action, listed_nodes(&row), &said);
                     if is_done && can_be_ended(&name) {
                         self.lasting.push((step, name));
                     } else if is_done {
@@ -115,7 +118,7 @@ impl Faults {
 }
 
 /// Returns true if the action `name` ends the fault `begun`.
-fn ends(name: &str, begun: &str) -> bool {
+fn ends_fault(name: &str, begun: &str) -> bool {
     ENDS.iter().any(|(end, begins)| {
         let Some(of) = name.strip_prefix(end).filter(|of| of.is_empty() || of.starts_with('-')) else {
             return false;
@@ -129,7 +132,7 @@ fn ends(name: &str, begun: &str) -> bool {
 }
 
 /// Returns true if an action of this name can only end a fault, even if none is active.
-fn is_end(name: &str) -> bool {
+fn is_healing_action(name: &str) -> bool {
     ["stop", "resume", "reset", "heal", "recover", "end", "restart"]
         .iter()
         .any(|end| {
@@ -146,7 +149,7 @@ fn can_be_ended(name: &str) -> bool {
 }
 
 /// Returns the nodes that a value lists, or that are the keys of a map of actions.
-fn nodes(row: &Row) -> Vec<NodeId> {
+fn listed_nodes(row: &Row) -> Vec<NodeId> {
     use super::super::edn::Edn;
     let named = |name: &Edn| match name {
         Edn::Text(name) | Edn::Keyword(name) => name.parse().ok(),

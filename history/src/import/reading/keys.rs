@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::super::edn::Edn;
 use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, needs_input};
-use super::{Row, RowError, Who, row_error, shortened};
+use super::{Row, RowError, Who, abbreviate, row_error};
 use crate::event::Ending;
 use crate::text::plural;
 
@@ -62,7 +62,7 @@ pub(in super::super) fn has_key(row: &Row) -> bool {
 
 /// Takes the keys out of the values, if they are there.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(super) struct KeyExtractor {
     is_keyed: bool,
     /// True if some operations have their key in a member of its own, and others have none.
     lacks_members: bool,
@@ -73,16 +73,16 @@ pub(super) struct Keys {
     left_out: usize,
 }
 
-impl Keys {
+impl KeyExtractor {
     /// Determines where the keys of a history are.
     pub fn of(rows: &Rows) -> Self {
         let pairs = || {
-            let begins = rows.of_clients().filter(|head| head.ending.is_none());
+            let begins = rows.client_rows().filter(|head| head.ending.is_none());
             begins.map(|head| head.pair)
         };
         let is_keyed = pairs().any(|pair| pair == PairEvidence::Certain);
         let has_key = |wanted| {
-            rows.of_clients()
+            rows.client_rows()
                 .any(|head| head.ending.is_none() && head.has_key == wanted)
         };
         let lacks_members = !is_keyed && has_key(true) && has_key(false);
@@ -91,7 +91,7 @@ impl Keys {
             lacks_members,
             open: BTreeMap::new(),
             without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == PairEvidence::No) {
-                true => without_effect(rows),
+                true => find_no_effect_invocations(rows),
                 false => Vec::new(),
             },
             left_out: 0,
@@ -104,7 +104,7 @@ impl Keys {
     }
 
     /// Returns a note about operations that are left out.
-    pub fn note(&self) -> Option<String> {
+    pub fn skipped_operations_note(&self) -> Option<String> {
         (self.left_out > 0).then(|| {
             format!(
                 "ignored {} that had no key and no effect",
@@ -114,9 +114,9 @@ impl Keys {
     }
 
     /// Returns the row with its key separated from its value; `None` if it is left out.
-    pub fn row(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
+    pub fn extract_key(&mut self, index: usize, mut row: Row) -> Result<Option<Row>, RowError> {
         if self.lacks_members && row.who != Who::Nemesis {
-            return self.with_member(index, row);
+            return self.extract_key_from_field(index, row);
         }
         if !self.is_keyed || row.who == Who::Nemesis {
             return Ok(Some(row));
@@ -133,11 +133,11 @@ impl Keys {
                     format!(
                         "expected [key value] as :value, like the other operations, found {}: the key of this \
                          operation is unknown",
-                        shortened(&row.value)
+                        abbreviate(&row.value)
                     ),
                 );
             }
-            (row.key, row.value) = split(row.value);
+            (row.key, row.value) = split_key_and_value(row.value);
             self.open.insert(row.who.clone(), row.key.clone());
             return Ok(Some(row));
         }
@@ -148,7 +148,9 @@ impl Keys {
             Some(Some(key)) => key,
         };
         match &row.value {
-            Edn::List(pair) if pair.len() == 2 && pair[0] == key => (row.key, row.value) = split(row.value),
+            Edn::List(pair) if pair.len() == 2 && pair[0] == key => {
+                (row.key, row.value) = split_key_and_value(row.value)
+            }
             Edn::Nil => row.key = Some(key),
             _ if row.ending != Some(Ending::Ok) => {
                 row.key = Some(key);
@@ -159,7 +161,7 @@ impl Keys {
                     row.at,
                     format!(
                         "expected [{key} value] as :value, as in the invocation, found {}",
-                        shortened(other)
+                        abbreviate(other)
                     ),
                 );
             }
@@ -167,8 +169,8 @@ impl Keys {
         Ok(Some(row))
     }
 
-    /// Like [`row`](Self::row), where other operations have their key in a member.
-    fn with_member(&mut self, index: usize, row: Row) -> Result<Option<Row>, RowError> {
+    /// Like [`extract_key`](Self::extract_key), where other operations have their key in a member.
+    fn extract_key_from_field(&mut self, index: usize, row: Row) -> Result<Option<Row>, RowError> {
         if row.ending.is_some() {
             return Ok(self.open.remove(&row.who).is_none().then_some(row));
         }
@@ -189,7 +191,7 @@ impl Keys {
     }
 }
 
-fn split(pair: Edn) -> (Option<Edn>, Edn) {
+fn split_key_and_value(pair: Edn) -> (Option<Edn>, Edn) {
     match pair {
         Edn::List(mut pair) => {
             let value = pair.pop().unwrap_or(Edn::Nil);
@@ -201,7 +203,7 @@ fn split(pair: Edn) -> (Option<Edn>, Edn) {
 
 /// Returns, for each invocation, true if its operation changed nothing and showed nothing: it failed, or it is
 /// indeterminate and its arguments are unknown.
-fn without_effect(rows: &Rows) -> Vec<bool> {
+fn find_no_effect_invocations(rows: &Rows) -> Vec<bool> {
     let mut without = vec![false; rows.heads.len()];
     let mut open: BTreeMap<ProcessKey, usize> = BTreeMap::new();
     let asks = |index: usize| {

@@ -14,6 +14,7 @@
 //! none of these rules.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use super::edn::{Edn, Position};
 use super::interpretation::Interpretation;
@@ -27,6 +28,7 @@ use packed::PackedTransaction;
 mod clients;
 mod excerpt;
 mod faults;
+mod intervals;
 mod keys;
 mod operations;
 mod order;
@@ -34,19 +36,20 @@ pub(super) mod packed;
 mod rows;
 mod signatures;
 mod values;
-mod whole;
 
 pub use clients::Who;
 pub use values::value_of;
-pub(crate) use values::{LOG_FUNCTIONS, named};
+pub(crate) use values::{LOG_FUNCTIONS, name_to_value};
 
 pub(super) use clients::Clients;
 pub(super) use keys::has_key;
-pub(super) use operations::{Processes, Times};
-pub(super) use order::{TimedRow, timed};
+pub(super) use operations::{ClientProcesses, TimeConverter};
+pub(super) use order::{TimedRow, order_timed_rows};
 pub(super) use rows::Rows;
 pub(super) use signatures::ValueUse;
-pub(super) use values::{WRITES, is_transaction, is_write, needs_input, of_json, request, with_whole_steps};
+pub(super) use values::{
+    WRITES, is_transaction, is_write, needs_input, normalize_json_numbers, pad_read_steps, strip_read_results,
+};
 
 /// A row, in Jepsen's terms.
 #[derive(Clone, Debug)]
@@ -105,7 +108,7 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     drop(rows);
     let mut reading = Reading::default();
     let mut metadata = Metadata::default();
-    each_event(packed, &ReadOptions::default(), &mut metadata, &mut |event, at| {
+    for_each_event(packed, &ReadOptions::default(), &mut metadata, &mut |event, at| {
         reading.events.push(event);
         reading.positions.push(at);
         Ok(())
@@ -116,16 +119,16 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
 
 /// Receives each event with the position of its row, and may reject it with a reason.
 pub(super) trait EventSink {
-    fn put(&mut self, event: Event, at: Position) -> Result<(), String>;
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()>;
 
     /// Receives an invocation or a successful completion that still lacks its `value`.
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> Result<(), String> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
         self.put(with_transaction(event, value), at)
     }
 }
 
-impl<F: FnMut(Event, Position) -> Result<(), String>> EventSink for F {
-    fn put(&mut self, event: Event, at: Position) -> Result<(), String> {
+impl<F: FnMut(Event, Position) -> io::Result<()>> EventSink for F {
+    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
         self(event, at)
     }
 }
@@ -160,40 +163,46 @@ pub(super) struct Metadata {
 }
 
 /// Like [`read`], but passes on each event as soon as it is complete, so that they are not all held.
-pub(super) fn each_event(
+pub(super) fn for_each_event(
     mut rows: Rows,
     options: &ReadOptions,
     metadata: &mut Metadata,
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
-    let mut clients = clients::assign_numbers(&mut rows);
+    let mut clients = clients::assign_client_numbers(&mut rows);
     metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
     order::sort(&mut rows, &mut clients)?;
-    let label = options.has_labels.then(|| operations::label(&rows, metadata)).flatten();
-    let cut = operations::add_invocations(&mut rows, &mut clients, options.is_for_model)?;
+    let label = options
+        .has_labels
+        .then(|| operations::time_label(&rows, metadata))
+        .flatten();
+    let cut = operations::add_missing_invocations(&mut rows, &mut clients, options.is_for_model)?;
     let signatures = options.is_for_model.then(|| {
         let interpretation = metadata.interpretation.get_or_insert_default();
         signatures::Signatures::infer(&rows, &options.mapping, interpretation)
     });
-    let form = operations::EventForm { label, signatures };
+    let form = operations::EventOptions { label, signatures };
     let mut seq = Seq(0);
     let mut note = None;
     if cut > 0 {
         let mut earlier = excerpt::PriorState::default();
         let mut look = |event: Event, at| {
-            earlier.event(&event, at);
+            earlier.record_event(&event, at);
             Ok(())
         };
-        operations::read(
+        operations::pair_rows(
             &rows,
             &form,
             &mut clients.clone(),
-            &mut keys::Keys::of(&rows),
+            &mut keys::KeyExtractor::of(&rows),
             seq,
             &mut look,
         )?;
-        for (event, at) in earlier.events(&mut clients)? {
-            each.put(event, at).map_err(|what| RowError { at, what })?;
+        for (event, at) in earlier.prior_write_events(&mut clients)? {
+            each.put(event, at).map_err(|error| RowError {
+                at,
+                what: error.to_string(),
+            })?;
             seq.0 += 1;
         }
         note = Some(format!(
@@ -201,11 +210,13 @@ pub(super) fn each_event(
             cut = plural(cut, "operation")
         ));
     }
-    let mut keys = keys::Keys::of(&rows);
-    operations::read(&rows, &form, &mut clients, &mut keys, seq, each)?;
-    metadata
-        .notes
-        .extend(note.into_iter().chain(keys.note()).chain(clients.note()));
+    let mut keys = keys::KeyExtractor::of(&rows);
+    operations::pair_rows(&rows, &form, &mut clients, &mut keys, seq, each)?;
+    metadata.notes.extend(
+        note.into_iter()
+            .chain(keys.skipped_operations_note())
+            .chain(clients.numbering_note()),
+    );
     metadata.has_ties = clients.has_ties;
     metadata.overlaps = clients.overlaps;
     metadata.origins = clients.origins;
@@ -213,17 +224,17 @@ pub(super) fn each_event(
 }
 
 /// Returns a value as the name of an entry in a mapping: a string without quotes, a keyword without its colon.
-pub(super) fn word(value: &Edn) -> String {
+pub(super) fn mapping_entry_name(value: &Edn) -> String {
     const CHARS_MAX: usize = 200;
     match value {
         Edn::Nil => String::new(),
         Edn::Text(text) | Edn::Keyword(text) => text.chars().take(CHARS_MAX).collect(),
-        other => shortened(other),
+        other => abbreviate(other),
     }
 }
 
 /// Shortens a value for a message.
-pub(super) fn shortened(value: &Edn) -> String {
+pub(super) fn abbreviate(value: &Edn) -> String {
     let text = value.to_string();
     match text.char_indices().nth(80) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 
 use super::super::clock::Clock;
 use super::clients::Clients;
-use super::keys::Keys;
+use super::keys::KeyExtractor;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::Signatures;
-use super::values::{OpenOperation, empty_as_nil, input, invocation_value, is_transaction, output};
+use super::values::{OpenOperation, empty_as_nil, invocation_value, is_transaction, operation_input, operation_output};
 use super::{EventSink, Metadata, Row, RowError, Who, faults, row_error, with_transaction};
-use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, ended};
+use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, completion_event};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::operation::SESSION_FIELD;
@@ -34,13 +34,17 @@ const CLIENTS_USUAL: usize = 10;
 
 /// Assigns all rows to clients, and adds the missing invocations. Returns the number of operations that were open when
 /// the history was cut; 0 if it was not.
-pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_model: bool) -> Result<usize, RowError> {
+pub(super) fn add_missing_invocations(
+    rows: &mut Rows,
+    clients: &mut Clients,
+    is_for_model: bool,
+) -> Result<usize, RowError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
-    let has_ends_only = rows.of_clients().all(|head| head.ending.is_some());
-    let anonymous = || rows.of_clients().filter(|head| head.who == ProcessKey::Anonymous);
+    let has_ends_only = rows.client_rows().all(|head| head.ending.is_some());
+    let anonymous = || rows.client_rows().filter(|head| head.who == ProcessKey::Anonymous);
     let first_anonymous = anonymous()
         .find(|head| !is_transaction(head))
-        .map(|head| rows.row(head).at);
+        .map(|head| rows.unpack_row(head).at);
     if anonymous().any(|head| head.ending.is_none()) || first_anonymous.is_some() && has_ends_only {
         let all = ProcessKey::Number(clients.next());
         for head in rows.heads.iter_mut().filter(|head| head.who == ProcessKey::Anonymous) {
@@ -75,7 +79,7 @@ pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_mod
     }
     // Before the first completion of a whole history there are only invocations, one for each client, and faults.
     let faults = rows.heads.iter().filter(|head| head.who == ProcessKey::Nemesis).count();
-    let begin = rows.of_clients().next().and_then(RowHeader::index);
+    let begin = rows.client_rows().next().and_then(RowHeader::index);
     if has_ends_only && begin.is_some_and(|index| index > (first.len().max(CLIENTS_USUAL) + faults) as i64) {
         cut = first.len();
     }
@@ -86,7 +90,7 @@ pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_mod
         }
     }
     let mut beginning = |index: usize, is_later: bool| {
-        let row = rows.row(&heads[index]);
+        let row = rows.unpack_row(&heads[index]);
         let has_one_value = is_for_model && !super::is_transaction(&row.value);
         let mut head = rows.pack(&Row {
             ending: None,
@@ -114,8 +118,8 @@ pub(super) fn add_invocations(rows: &mut Rows, clients: &mut Clients, is_for_mod
 }
 
 /// Returns the label for the events of rows that are in order; `None` if they have times in a known unit.
-pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
-    let times = || rows.of_clients().map(RowHeader::time_ns);
+pub(super) fn time_label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
+    let times = || rows.client_rows().map(RowHeader::time_ns);
     if let (Some(earliest), Some(latest)) = (times().min().flatten(), times().max().flatten())
         && earliest < latest
     {
@@ -123,7 +127,7 @@ pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
         // only numbers that would last a second are taken for nanoseconds.
         let is_jepsen = metadata.interpretation.as_ref().is_none_or(|read| read.is_jepsen);
         let limit = if is_jepsen { 1_000_000 } else { 1_000_000_000 };
-        return (earliest >= 0 && latest < limit && rows.of_clients().all(|head| head.clock == Clock::Bare))
+        return (earliest >= 0 && latest < limit && rows.client_rows().all(|head| head.clock == Clock::Bare))
             .then_some(Label::Time);
     }
     let lines = || rows.heads.iter().map(|head| rows.line(head));
@@ -135,7 +139,7 @@ pub(super) fn label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
 }
 
 /// The options that determine the content of events.
-pub(super) struct EventForm {
+pub(super) struct EventOptions {
     /// The label that replaces times.
     pub label: Option<Label>,
     /// The signatures of the functions, if the events are for a user's model.
@@ -144,17 +148,17 @@ pub(super) struct EventForm {
 
 /// Pairs the rows, and passes each event to `each` with the position of its row, numbered from `seq` on. Errors of
 /// `each` are reported for the row.
-pub(super) fn read(
+pub(super) fn pair_rows(
     rows: &Rows,
-    form: &EventForm,
+    form: &EventOptions,
     clients: &mut Clients,
-    keys: &mut Keys,
+    keys: &mut KeyExtractor,
     seq: Seq,
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut pairing = PairingState {
-        times: Times::of(rows.of_clients().map(RowHeader::time_ns)),
-        processes: Processes::default(),
+        times: TimeConverter::of(rows.client_rows().map(RowHeader::time_ns)),
+        processes: ClientProcesses::default(),
         faults: faults::Faults::default(),
         open: BTreeMap::new(),
         seq,
@@ -167,8 +171,8 @@ pub(super) fn read(
     let mut is_final = false;
     let mut events = Vec::new();
     for (index, head) in rows.heads.iter().enumerate() {
-        let (row, transaction) = rows.transaction(head).filter(|_| keeps_packed).unzip();
-        let Some(mut row) = keys.row(index, row.unwrap_or_else(|| rows.row(head)))? else {
+        let (row, transaction) = rows.unpack_transaction(head).filter(|_| keeps_packed).unzip();
+        let Some(mut row) = keys.extract_key(index, row.unwrap_or_else(|| rows.unpack_row(head)))? else {
             continue;
         };
         if is_key_value && form.signatures.is_none() {
@@ -184,9 +188,12 @@ pub(super) fn read(
             let time_ns = pairing.time_of(&row);
             pairing.seq.0 += 1;
             each.put(Event::Phase(PhaseEvent { seq, time_ns, phase }), at)
-                .map_err(|what| RowError { at, what })?;
+                .map_err(|error| RowError {
+                    at,
+                    what: error.to_string(),
+                })?;
         }
-        pairing.row(row, &mut events)?;
+        pairing.append_row_events(row, &mut events)?;
         for event in events.drain(..) {
             pairing.seq.0 += 1;
             let session = match &event {
@@ -195,18 +202,21 @@ pub(super) fn read(
             };
             let put = match (transaction, session) {
                 (Some(value), None) => each.put_transaction(event, value, at),
-                (Some(value), Some(session)) => each.put(in_session(with_transaction(event, value), *session), at),
-                (None, Some(session)) => each.put(in_session(event, *session), at),
+                (Some(value), Some(session)) => each.put(with_session(with_transaction(event, value), *session), at),
+                (None, Some(session)) => each.put(with_session(event, *session), at),
                 (None, None) => each.put(event, at),
             };
-            put.map_err(|what| RowError { at, what })?;
+            put.map_err(|error| RowError {
+                at,
+                what: error.to_string(),
+            })?;
         }
     }
     Ok(())
 }
 
 /// Marks an invocation as continuing the session of another process.
-fn in_session(mut event: Event, session: u32) -> Event {
+fn with_session(mut event: Event, session: u32) -> Event {
     if let Event::Invoke(Invocation { input, .. }) = &mut event {
         if input.is_null() {
             *input = Value::Map(Fields::new());
@@ -220,20 +230,20 @@ fn in_session(mut event: Event, session: u32) -> Event {
 
 /// State of pairing rows.
 struct PairingState<'a> {
-    times: Times,
-    processes: Processes,
+    times: TimeConverter,
+    processes: ClientProcesses,
     faults: faults::Faults,
     open: BTreeMap<u32, OpenOperation>,
     /// Sequence number of the next event.
     seq: Seq,
     clients: &'a mut Clients,
-    form: &'a EventForm,
+    form: &'a EventOptions,
 }
 
 impl PairingState<'_> {
     /// Returns the time of the next event, or the label in its place.
     fn time_of(&mut self, row: &Row) -> u64 {
-        let time_ns = self.times.of_row(row.time_ns, self.seq);
+        let time_ns = self.times.row_time_ns(row.time_ns, self.seq);
         match self.form.label {
             None => time_ns,
             Some(label @ Label::Time) => label.at(time_ns),
@@ -244,7 +254,7 @@ impl PairingState<'_> {
     }
 
     /// Appends the events of a row: one, unless it belongs to the nemesis.
-    fn row(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
+    fn append_row_events(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
         let seq = self.seq;
         let time_ns = self.time_of(&row);
         let Who::Number(client) = row.who else {
@@ -269,7 +279,7 @@ impl PairingState<'_> {
                 process: self.processes.begin(client, self.clients),
                 node: row.node.unwrap_or(NodeId::UNKNOWN),
                 function: row.function.clone(),
-                input: signatures.map_or_else(|| input(&row), |signatures| Ok(signatures.input(&row)))?,
+                input: signatures.map_or_else(|| operation_input(&row), |signatures| Ok(signatures.input(&row)))?,
             });
             self.open.insert(client, OpenOperation::new(row));
             events.push(invocation);
@@ -292,27 +302,29 @@ impl PairingState<'_> {
         }
         let mut completion = Completion::new(seq, time_ns, self.processes.end(client, ending));
         if ending == Ending::Ok {
-            completion.output =
-                signatures.map_or_else(|| output(&begun, &row), |signatures| Ok(signatures.output(&row)))?;
+            completion.output = signatures.map_or_else(
+                || operation_output(&begun, &row),
+                |signatures| Ok(signatures.output(&row)),
+            )?;
         } else {
             completion.cause = Some(Cause {
                 code: CauseCode::Unknown,
                 text: row.error.unwrap_or_else(|| "no reason given".to_owned()),
             });
         }
-        events.push(ended(ending, completion));
+        events.push(completion_event(ending, completion));
         Ok(())
     }
 }
 
 /// The current process of each client.
 #[derive(Debug, Default)]
-pub(in super::super) struct Processes {
+pub(in super::super) struct ClientProcesses {
     /// The process, and true if its last operation is indeterminate.
     now: BTreeMap<u32, (u32, bool)>,
 }
 
-impl Processes {
+impl ClientProcesses {
     /// Returns the process for a new operation of the client.
     pub fn begin(&mut self, client: u32, clients: &mut Clients) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
@@ -332,7 +344,7 @@ impl Processes {
 
 /// Converts times of any clock to nanoseconds since the beginning.
 #[derive(Clone, Copy, Debug)]
-pub(in super::super) struct Times {
+pub(in super::super) struct TimeConverter {
     /// Time of the beginning; none if some operations have no time.
     begin: Option<i64>,
     unit_ns: u64,
@@ -340,7 +352,7 @@ pub(in super::super) struct Times {
     last: u64,
 }
 
-impl Times {
+impl TimeConverter {
     /// Determines the clock from the times of all operations. Relative times are in nanoseconds since the beginning;
     /// calendar times are recognised by their size, in any unit, and by their small range.
     fn of(times: impl Iterator<Item = Option<i64>> + Clone) -> Self {
@@ -372,7 +384,7 @@ impl Times {
     }
 
     /// Returns the time of a row.
-    pub fn of_row(&mut self, time: Option<i64>, seq: Seq) -> u64 {
+    pub fn row_time_ns(&mut self, time: Option<i64>, seq: Seq) -> u64 {
         self.last = match (self.begin, time) {
             (Some(begin), Some(time)) => time.abs_diff(begin).saturating_mul(self.unit_ns),
             (Some(_), None) => self.last,

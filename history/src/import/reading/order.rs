@@ -5,7 +5,7 @@
 //!    when another one ends overlaps with it: clocks are coarse, and an order that was not observed is never assumed.
 //! 3. Otherwise as in the file.
 //!
-//! Rows that are whole operations are ordered by their times only ([`whole`]), and so are those of several files.
+//! Rows that are whole operations are ordered by their times only ([`intervals`]), and so are those of several files.
 //!
 //! An index and a time are not taken at the same instant, so they may contradict each other a little. Then one
 //! operation precedes another only if both say so. If they contradict each other more, one of them is not an order of
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::clients::Clients;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{RowError, row_error, whole};
+use super::{RowError, intervals, row_error};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
@@ -36,15 +36,15 @@ pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowErro
     rows.unify_time_units();
     require_shared_clock(rows)?;
     if rows.is_whole {
-        return whole::sort(rows, clients);
+        return intervals::sort(rows, clients);
     }
     if !rows.file_starts.is_empty() {
-        by_time(rows, clients);
+        sort_by_time(rows, clients);
         return Ok(());
     }
 
-    let count = rows.of_clients().count();
-    let mut indices: Vec<i64> = rows.of_clients().map_while(RowHeader::index).collect();
+    let count = rows.client_rows().count();
+    let mut indices: Vec<i64> = rows.client_rows().map_while(RowHeader::index).collect();
     let is_distinct = |indices: &[i64]| indices.is_sorted_by(|before, after| before < after);
     let is_numbered = indices.len() == count && {
         is_distinct(&indices) || {
@@ -53,24 +53,24 @@ pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowErro
         }
     };
     drop(indices);
-    let is_timed = rows.of_clients().all(|head| head.time_ns().is_some());
+    let is_timed = rows.client_rows().all(|head| head.time_ns().is_some());
     if is_numbered {
-        let order = sorted(rows.heads.iter().map(RowHeader::index));
-        arrange(rows, order);
+        let order = sort_permutation(rows.heads.iter().map(RowHeader::index));
+        apply_permutation(rows, order);
         return match is_timed {
-            true => by_both(rows),
+            true => reconcile_index_and_time(rows),
             false => Ok(()),
         };
     }
-    if is_timed && !rows.of_clients().map(RowHeader::time_ns).is_sorted() {
-        by_time(rows, clients);
+    if is_timed && !rows.client_rows().map(RowHeader::time_ns).is_sorted() {
+        sort_by_time(rows, clients);
     }
     Ok(())
 }
 
 /// Returns the positions, sorted by number; an item without a number stays behind its predecessor. `None` if they are
 /// sorted.
-fn sorted(numbers: impl Iterator<Item = Option<i64>>) -> Option<Vec<u32>> {
+fn sort_permutation(numbers: impl Iterator<Item = Option<i64>>) -> Option<Vec<u32>> {
     let mut last = i64::MIN;
     let numbers: Vec<i64> = numbers
         .map(|number| {
@@ -86,7 +86,7 @@ fn sorted(numbers: impl Iterator<Item = Option<i64>>) -> Option<Vec<u32>> {
     Some(positions)
 }
 
-fn arrange(rows: &mut Rows, order: Option<Vec<u32>>) {
+fn apply_permutation(rows: &mut Rows, order: Option<Vec<u32>>) {
     let Some(order) = order else { return };
     rows.heads = order.iter().map(|position| rows.heads[*position as usize]).collect();
 }
@@ -110,7 +110,7 @@ fn require_shared_clock(rows: &Rows) -> Result<(), RowError> {
         };
         if let Some(head) = heads().find(|head| head.time_ns().is_none()) {
             let what = "this row has no time: to merge files, give every row a time from one shared clock";
-            return row_error(rows.row(head).at, what);
+            return row_error(rows.unpack_row(head).at, what);
         }
         let times = || heads().filter_map(RowHeader::time_ns).map(i128::from);
         spans.extend(heads().next().zip(times().min().zip(times().max())));
@@ -121,14 +121,14 @@ fn require_shared_clock(rows: &Rows) -> Result<(), RowError> {
         if first >= DATE_MIN && first > RATIO_MAX * earliest_end && first > PAUSE_MAX * (last - first) {
             let what = "the times in this file are far from those in another: to merge files, take all times from one \
                         shared clock, in one unit";
-            return row_error(rows.row(head).at, what);
+            return row_error(rows.unpack_row(head).at, what);
         }
     }
     Ok(())
 }
 
 /// Moves an invocation before the completions that came later by `:time`, though earlier by `:index`.
-fn by_both(rows: &mut Rows) -> Result<(), RowError> {
+fn reconcile_index_and_time(rows: &mut Rows) -> Result<(), RowError> {
     // Completions that are later than all before them: position and time.
     let mut ends: Vec<(usize, i64)> = Vec::new();
     // The last completion of each client, before which its next operation cannot begin.
@@ -149,9 +149,9 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
         };
         let (before, _) = ends[ends.partition_point(|(_, end)| *end <= time_ns)];
         if latest.saturating_sub(time_ns) > JITTER_NS {
-            let end = rows.row(&rows.heads[before]).at.line;
+            let end = rows.unpack_row(&rows.heads[before]).at.line;
             return row_error(
-                rows.row(head).at,
+                rows.unpack_row(head).at,
                 format!(
                     ":time and :index disagree about whether this operation started before the one on line {end} \
                      completed: remove the field that does not give the order of the whole history"
@@ -172,11 +172,11 @@ fn by_both(rows: &mut Rows) -> Result<(), RowError> {
     }
     let mut order: Vec<u32> = (0..rows.heads.len() as u32).collect();
     order.sort_by_key(|position| keys[*position as usize]);
-    arrange(rows, Some(order));
+    apply_permutation(rows, Some(order));
     Ok(())
 }
 
-fn by_time(rows: &mut Rows, clients: &mut Clients) {
+fn sort_by_time(rows: &mut Rows, clients: &mut Clients) {
     // Rows without a process belong to one client.
     let of = |head: &RowHeader| match head.who {
         ProcessKey::Number(number) => Some(number),
@@ -196,7 +196,7 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
             Some((position, mark))
         })
         .unzip();
-    let ordered = timed(&marks, clients);
+    let ordered = order_timed_rows(&marks, clients);
     drop(marks);
     for &(mark, client) in &ordered {
         let head = &mut rows.heads[positions[mark as usize] as usize];
@@ -229,12 +229,12 @@ fn by_time(rows: &mut Rows, clients: &mut Clients) {
         merged.extend(others.map(|(_, other)| other));
         order = merged;
     }
-    arrange(rows, Some(order));
+    apply_permutation(rows, Some(order));
 }
 
 /// Returns the order of rows with times, and the client of each. A client that begins an operation at the time at which
 /// it ended another one continues as another process, since both may be in either order with other operations of that time.
-pub(in super::super) fn timed(marks: &[TimedRow<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
+pub(in super::super) fn order_timed_rows(marks: &[TimedRow<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
     let mut by_time: Vec<u32> = (0..marks.len() as u32).collect();
     by_time.sort_by_key(|position| marks[*position as usize].time_ns);
     // The completion of each invocation.

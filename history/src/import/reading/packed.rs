@@ -5,7 +5,7 @@ use std::io;
 use super::super::edn::Edn;
 use super::value_of;
 use crate::binary::ValueWriter;
-use crate::binary::bytes::{Cursor, put_number, put_pair, put_signed};
+use crate::binary::bytes::{Cursor, put_two_bytes, put_varint, put_zigzag};
 use crate::value::Value;
 
 const TAG_BITS: u32 = 4;
@@ -40,7 +40,7 @@ pub(in super::super) struct StepNames(u16);
 
 impl StepNames {
     /// Returns the union of two sets.
-    pub fn with(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -61,7 +61,7 @@ impl PackedTransaction<'_> {
     pub const BYTES_MAX: usize = 1 << 16;
 
     pub fn to_value(self) -> Value {
-        value_of(&take(&mut Cursor::new(self.bytes)))
+        value_of(&unpack_value(&mut Cursor::new(self.bytes)))
     }
 
     /// Writes the same as [`to_value`](Self::to_value) returns.
@@ -71,7 +71,7 @@ impl PackedTransaction<'_> {
         let mut left = 1;
         while left > 0 {
             left -= 1;
-            let head = cursor.number();
+            let head = cursor.read_varint();
             match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
                 (tag::SMALL, number) => out.int(number as i64),
                 (tag::LIST, length) => {
@@ -83,7 +83,7 @@ impl PackedTransaction<'_> {
                     let name = STEP_NAMES[index as usize];
                     out.string(name, name.starts_with(':'))?;
                 }
-                (tag, rest) => out.value(&value_of(&take_other(&mut cursor, tag, rest)))?,
+                (tag, rest) => out.value(&value_of(&unpack_other_value(&mut cursor, tag, rest)))?,
             }
         }
         Ok(())
@@ -96,9 +96,9 @@ pub(in super::super) fn put_int(out: &mut Vec<u8>, number: i64) {
         0..0x400 => {
             // Always two bytes: a branch on the size of the number could not be predicted.
             let head = (number as u16) << TAG_BITS;
-            put_pair(out, [head as u8 | 0x80, (head >> 7) as u8]);
+            put_two_bytes(out, [head as u8 | 0x80, (head >> 7) as u8]);
         }
-        _ => put(out, &Edn::Int(number)),
+        _ => pack_value(out, &Edn::Int(number)),
     }
 }
 
@@ -117,7 +117,7 @@ pub(in super::super) fn put_name(out: &mut Vec<u8>, name: &[u8], is_keyword: boo
         b"write" => 4,
         _ => {
             let tag = if is_keyword { tag::KEYWORD } else { tag::TEXT };
-            put_number(out, (str::from_utf8(name).ok()?.len() as u64) << TAG_BITS | tag);
+            put_varint(out, (str::from_utf8(name).ok()?.len() as u64) << TAG_BITS | tag);
             out.extend_from_slice(name);
             return Some(None);
         }
@@ -127,14 +127,14 @@ pub(in super::super) fn put_name(out: &mut Vec<u8>, name: &[u8], is_keyword: boo
     } else {
         index + STEP_NAMES.len() as u64 / 2
     };
-    put_number(out, index << TAG_BITS | tag::STEP_NAME);
+    put_varint(out, index << TAG_BITS | tag::STEP_NAME);
     Some(Some(StepNames(1 << index)))
 }
 
 /// Reserves the header of a list whose length is not known yet, and returns its offset.
 #[inline]
 pub(in super::super) fn open_list(out: &mut Vec<u8>) -> usize {
-    put_pair(out, [0, 0]);
+    put_two_bytes(out, [0, 0]);
     out.len() - 2
 }
 
@@ -148,8 +148,8 @@ pub(in super::super) fn close_list(out: &mut [u8], header: usize, length: usize)
 }
 
 /// Appends a value.
-pub(in super::super) fn put(out: &mut Vec<u8>, value: &Edn) {
-    let head = |out: &mut Vec<u8>, tag: u64, rest: usize| put_number(out, (rest as u64) << TAG_BITS | tag);
+pub(in super::super) fn pack_value(out: &mut Vec<u8>, value: &Edn) {
+    let head = |out: &mut Vec<u8>, tag: u64, rest: usize| put_varint(out, (rest as u64) << TAG_BITS | tag);
     let text = |out: &mut Vec<u8>, tag: u64, text: &str| {
         head(out, tag, text.len());
         out.extend_from_slice(text.as_bytes());
@@ -158,7 +158,7 @@ pub(in super::super) fn put(out: &mut Vec<u8>, value: &Edn) {
         Edn::Int(number @ 0..=0xffff_ffff) => head(out, tag::SMALL, *number as usize),
         Edn::Int(number) => {
             head(out, tag::INT, 0);
-            put_signed(out, *number);
+            put_zigzag(out, *number);
         }
         Edn::Nil => head(out, tag::NIL, 0),
         Edn::Bool(truth) => head(out, tag::BOOL, usize::from(*truth)),
@@ -178,7 +178,7 @@ pub(in super::super) fn put(out: &mut Vec<u8>, value: &Edn) {
             for item in items {
                 match item {
                     Edn::Int(number @ 0..=0xffff_ffff) => head(out, tag::SMALL, *number as usize),
-                    _ => put(out, item),
+                    _ => pack_value(out, item),
                 }
             }
         }
@@ -187,22 +187,22 @@ pub(in super::super) fn put(out: &mut Vec<u8>, value: &Edn) {
             pairs
                 .iter()
                 .flat_map(|(key, value)| [key, value])
-                .for_each(|item| put(out, item));
+                .for_each(|item| pack_value(out, item));
         }
     }
 }
 
-/// Reads a value that [`put`] wrote.
+/// Reads a value that [`pack_value`] wrote.
 #[inline]
-pub(in super::super) fn take(cursor: &mut Cursor<'_>) -> Edn {
-    let head = cursor.number();
+pub(in super::super) fn unpack_value(cursor: &mut Cursor<'_>) -> Edn {
+    let head = cursor.read_varint();
     match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
         (tag::SMALL, number) => Edn::Int(number as i64),
-        (tag, rest) => take_other(cursor, tag, rest),
+        (tag, rest) => unpack_other_value(cursor, tag, rest),
     }
 }
 
-fn take_other(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {
+fn unpack_other_value(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {
     let mut text = || str::from_utf8(cursor.take(rest)).expect("it was a string").to_owned();
     match tag {
         tag::TEXT => Edn::Text(text()),
@@ -213,11 +213,15 @@ fn take_other(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {
             let keyword = name.strip_prefix(':').map(|name| Edn::Keyword(name.to_owned()));
             keyword.unwrap_or_else(|| Edn::Text(name.to_owned()))
         }
-        tag::INT => Edn::Int(cursor.signed()),
+        tag::INT => Edn::Int(cursor.read_zigzag()),
         tag::BOOL => Edn::Bool(rest == 1),
-        tag::LIST => Edn::List((0..rest).map(|_| take(cursor)).collect()),
-        tag::SET => Edn::Set((0..rest).map(|_| take(cursor)).collect()),
-        tag::MAP => Edn::Map((0..rest).map(|_| (take(cursor), take(cursor))).collect()),
+        tag::LIST => Edn::List((0..rest).map(|_| unpack_value(cursor)).collect()),
+        tag::SET => Edn::Set((0..rest).map(|_| unpack_value(cursor)).collect()),
+        tag::MAP => Edn::Map(
+            (0..rest)
+                .map(|_| (unpack_value(cursor), unpack_value(cursor)))
+                .collect(),
+        ),
         _ => Edn::Nil,
     }
 }

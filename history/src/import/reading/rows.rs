@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use super::super::clock::{Clock, Moment};
-use super::super::direct::DirectRow;
+use super::super::clock::{Clock, RecordedTime};
 use super::super::edn::{Edn, Position};
 use super::super::row::ParsedRow;
+use super::super::row_scanner::DirectRow;
 use super::keys::PairEvidence;
 use super::packed::{PackedTransaction, StepNames};
 use super::{Row, Who, packed};
-use crate::binary::bytes::{Cursor, put_number, put_pair};
+use crate::binary::bytes::{Cursor, put_two_bytes, put_varint};
 use crate::event::Ending;
 use crate::id::NodeId;
 
@@ -93,7 +93,7 @@ struct Interner {
 }
 
 impl Interner {
-    fn number(&mut self, text: &str) -> u32 {
+    fn intern(&mut self, text: &str) -> u32 {
         if self.texts.first().is_some_and(|first| **first == *text) {
             return 0;
         }
@@ -135,13 +135,13 @@ impl Rows {
     /// Appends a row whose `value` is packed already. Returns true if the row names its object.
     pub fn push_direct(&mut self, at: Position, function: &str, row: &DirectRow<'_>, value: &[u8]) -> bool {
         let rest = self.rest.len();
-        put_number(&mut self.rest, at.line as u64);
-        put_number(&mut self.rest, at.column as u64);
+        put_varint(&mut self.rest, at.line as u64);
+        put_varint(&mut self.rest, at.column as u64);
         // It has neither a node nor an error.
-        put_pair(&mut self.rest, [0, 0]);
+        put_two_bytes(&mut self.rest, [0, 0]);
         self.rest.extend_from_slice(value);
         let pair = match row.steps.is_empty() {
-            true => PairEvidence::of_value(function, &packed::take(&mut Cursor::new(value))),
+            true => PairEvidence::of_value(function, &packed::unpack_value(&mut Cursor::new(value))),
             false => PairEvidence::No,
         };
         self.heads.push(RowHeader {
@@ -149,7 +149,7 @@ impl Rows {
             index: row.index.unwrap_or(NONE),
             time_ns: row.time.unwrap_or(NONE),
             rest,
-            function: self.functions.number(function),
+            function: self.functions.intern(function),
             clock: Clock::Bare,
             ending: row.ending,
             pair,
@@ -171,7 +171,7 @@ impl Rows {
             return;
         }
 
-        let moment = |head: &RowHeader| head.time_ns().map(|ns| Moment { ns, clock: head.clock });
+        let moment = |head: &RowHeader| head.time_ns().map(|ns| RecordedTime { ns, clock: head.clock });
         let scale = self.heads.iter().filter_map(|head| moment(head)?.scale()).min();
         for head in &mut self.heads {
             head.set_time_ns(moment(head).map(|moment| moment.rescaled(scale.unwrap_or(0))));
@@ -198,7 +198,7 @@ impl Rows {
                     ProcessKey::Name(name) => format!("{} in {file}", self.names.texts[name as usize]),
                     ProcessKey::Anonymous | ProcessKey::Nemesis => file.to_owned(),
                 };
-                ProcessKey::Name(self.names.number(&name))
+                ProcessKey::Name(self.names.intern(&name))
             });
         }
     }
@@ -208,23 +208,23 @@ impl Rows {
         let begin = self.rest.len();
         let node = row.node.map_or(0, |node| usize::from(node.0) + 1);
         for number in [row.at.line, row.at.column, node, usize::from(row.error.is_some())] {
-            put_number(&mut self.rest, number as u64);
+            put_varint(&mut self.rest, number as u64);
         }
         let error = row.error.clone().map(Edn::Text);
         for value in [&row.value].into_iter().chain(&row.key).chain(&error) {
-            packed::put(&mut self.rest, value);
+            packed::pack_value(&mut self.rest, value);
         }
         RowHeader {
             who: match &row.who {
                 Who::Number(number) => ProcessKey::Number(*number),
-                Who::Name(name) => ProcessKey::Name(self.names.number(name)),
+                Who::Name(name) => ProcessKey::Name(self.names.intern(name)),
                 Who::Nobody => ProcessKey::Anonymous,
                 Who::Nemesis => ProcessKey::Nemesis,
             },
             index: row.index.unwrap_or(NONE),
             time_ns: row.time_ns.unwrap_or(NONE),
             rest: begin,
-            function: self.functions.number(&row.function),
+            function: self.functions.intern(&row.function),
             clock: Clock::WithUnit,
             ending: row.ending,
             pair: PairEvidence::of(row),
@@ -236,12 +236,12 @@ impl Rows {
     }
 
     /// Returns the row of a head.
-    pub(super) fn row(&self, head: &RowHeader) -> Row {
+    pub(super) fn unpack_row(&self, head: &RowHeader) -> Row {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let [line, column, node, has_error] = [(); 4].map(|()| cursor.number() as usize);
-        let value = packed::take(&mut cursor);
-        let key = head.has_key.then(|| packed::take(&mut cursor));
-        let error = match (has_error == 1).then(|| packed::take(&mut cursor)) {
+        let [line, column, node, has_error] = [(); 4].map(|()| cursor.read_varint() as usize);
+        let value = packed::unpack_value(&mut cursor);
+        let key = head.has_key.then(|| packed::unpack_value(&mut cursor));
+        let error = match (has_error == 1).then(|| packed::unpack_value(&mut cursor)) {
             Some(Edn::Text(error)) => Some(error),
             _ => None,
         };
@@ -266,7 +266,7 @@ impl Rows {
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
     /// invocation or successful completion that was appended by [`push_direct`](Self::push_direct).
-    pub(super) fn transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
+    pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
         let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {
             return None;
@@ -275,8 +275,8 @@ impl Rows {
             return None;
         }
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let line = cursor.number() as usize;
-        let column = cursor.number() as usize;
+        let line = cursor.read_varint() as usize;
+        let column = cursor.read_varint() as usize;
         cursor.take(2);
         let row = Row {
             at: Position { line, column },
@@ -290,7 +290,7 @@ impl Rows {
             node: None,
             error: None,
         };
-        let bytes = &self.rest[self.rest.len() - cursor.left()..];
+        let bytes = &self.rest[self.rest.len() - cursor.remaining()..];
         Some((
             row,
             PackedTransaction {
@@ -302,12 +302,12 @@ impl Rows {
 
     /// Returns the value of a row.
     pub(super) fn value(&self, head: &RowHeader) -> Edn {
-        self.row(head).value
+        self.unpack_row(head).value
     }
 
     /// Returns the line of a row.
     pub(super) fn line(&self, head: &RowHeader) -> u64 {
-        Cursor::new(&self.rest[head.rest..]).number()
+        Cursor::new(&self.rest[head.rest..]).read_varint()
     }
 
     /// Returns true if a row has this function.
@@ -326,7 +326,7 @@ impl Rows {
     }
 
     /// Returns the heads of all rows except those of the nemesis.
-    pub(super) fn of_clients(&self) -> impl Iterator<Item = &RowHeader> + Clone {
+    pub(super) fn client_rows(&self) -> impl Iterator<Item = &RowHeader> + Clone {
         self.heads.iter().filter(|head| head.who != ProcessKey::Nemesis)
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::{Edn, Position};
-use super::super::fields::is_zero;
+use super::super::fields::is_go_zero_value;
 use super::super::functions::usual_name;
 use super::super::interpretation::{Ambiguity, Entry, Interpretation};
 use super::super::mapping::{Mapping, Section};
@@ -48,7 +48,7 @@ impl ValueUse {
 }
 
 /// The properties of all operations of one function.
-struct Evidence {
+struct FunctionUsage {
     first: Position,
     /// True if an operation has only one value, for its input and its output.
     has_one_value: bool,
@@ -60,7 +60,7 @@ struct Evidence {
     has_only_zeros: bool,
 }
 
-impl Evidence {
+impl FunctionUsage {
     /// Returns the likely use of the function's values, and another one that is possible.
     fn infer(&self, function: &str) -> (ValueUse, Option<ValueUse>) {
         let lowercase = function.to_ascii_lowercase();
@@ -87,7 +87,7 @@ impl Signatures {
     /// Determines the signatures from rows that are in order, and adds them to `interpretation`.
     pub fn infer(rows: &Rows, mapping: &Mapping, interpretation: &mut Interpretation) -> Self {
         let mut signatures = BTreeMap::new();
-        for (function, evidence) in evidence(rows) {
+        for (function, evidence) in usage_by_function(rows) {
             let stated = mapping.get(Section::Values, &function);
             let stated = ValueUse::ALL
                 .into_iter()
@@ -114,14 +114,14 @@ impl Signatures {
         Self(signatures)
     }
 
-    fn of(&self, row: &Row) -> ValueUse {
+    fn value_use_of(&self, row: &Row) -> ValueUse {
         self.0.get(&row.function).copied().unwrap_or(ValueUse::Both)
     }
 
     /// Returns the input of an invocation.
     pub fn input(&self, row: &Row) -> Value {
         let values = match &row.value {
-            _ if self.of(row) == ValueUse::Output => Vec::new(),
+            _ if self.value_use_of(row) == ValueUse::Output => Vec::new(),
             Edn::List(pair) if is_cas(row) && pair.len() == 2 => vec![("expect", &pair[0]), ("value", &pair[1])],
             Edn::Nil if row.function != "write" => Vec::new(),
             value => vec![("value", value)],
@@ -137,7 +137,7 @@ impl Signatures {
     /// Returns the output of a successful completion.
     pub fn output(&self, row: &Row) -> Value {
         match &row.value {
-            value if *value != Edn::Nil && self.of(row) != ValueUse::Input => value_of(value),
+            value if *value != Edn::Nil && self.value_use_of(row) != ValueUse::Input => value_of(value),
             // As in Tribunal's own histories.
             _ if is_cas(row) => Value::map([("swapped", true.into())]),
             _ => Value::Null,
@@ -149,15 +149,15 @@ fn is_cas(row: &Row) -> bool {
     usual_name(&row.function) == Some("cas")
 }
 
-fn evidence(rows: &Rows) -> BTreeMap<String, Evidence> {
-    let mut all: BTreeMap<String, Evidence> = BTreeMap::new();
+fn usage_by_function(rows: &Rows) -> BTreeMap<String, FunctionUsage> {
+    let mut all: BTreeMap<String, FunctionUsage> = BTreeMap::new();
     let mut inputs: BTreeMap<ProcessKey, Edn> = BTreeMap::new();
-    for head in rows.of_clients() {
-        let row = rows.row(head);
+    for head in rows.client_rows() {
+        let row = rows.unpack_row(head);
         if is_transaction(&row.value) {
             continue;
         }
-        let evidence = all.entry(row.function).or_insert(Evidence {
+        let evidence = all.entry(row.function).or_insert(FunctionUsage {
             first: row.at,
             has_one_value: false,
             has_outputs: false,
@@ -170,7 +170,7 @@ fn evidence(rows: &Rows) -> BTreeMap<String, Evidence> {
             Some(Ending::Ok) if row.value != Edn::Nil => {
                 evidence.has_outputs = true;
                 evidence.repeats_inputs &= inputs.get(&head.who) == Some(&row.value);
-                evidence.has_only_zeros &= is_zero(&row.value);
+                evidence.has_only_zeros &= is_go_zero_value(&row.value);
             }
             Some(_) => {}
         }

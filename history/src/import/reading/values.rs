@@ -10,7 +10,7 @@
 //! with `"key"` in the input if there is one.
 
 use super::super::edn::{Edn, Reader};
-use super::{Row, RowError, row_error, shortened};
+use super::{Row, RowError, abbreviate, row_error};
 use crate::fields::Fields;
 use crate::value::{Value, reads_as_another};
 
@@ -72,7 +72,7 @@ pub(in super::super) fn is_transaction(value: &Edn) -> bool {
 }
 
 /// Returns the value, with `[:r :x]` in a transaction changed to `[:r :x nil]`.
-pub(in super::super) fn with_whole_steps(mut value: Edn) -> Edn {
+pub(in super::super) fn pad_read_steps(mut value: Edn) -> Edn {
     if is_transaction(&value)
         && let Edn::List(steps) = &mut value
     {
@@ -86,7 +86,7 @@ pub(in super::super) fn with_whole_steps(mut value: Edn) -> Edn {
 }
 
 /// Converts a value of JSON, which has only one kind of number: `1.0` is `1`.
-pub(in super::super) fn of_json(value: Edn) -> Edn {
+pub(in super::super) fn normalize_json_numbers(value: Edn) -> Edn {
     /// Limit up to which a floating-point number represents every integer exactly.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     match value {
@@ -94,14 +94,19 @@ pub(in super::super) fn of_json(value: Edn) -> Edn {
             Ok(number) if number.fract() == 0.0 && number.abs() < WHOLE_MAX => Edn::Int(number as i64),
             _ => Edn::Other(text),
         },
-        Edn::List(list) => Edn::List(list.into_iter().map(of_json).collect()),
-        Edn::Map(pairs) => Edn::Map(pairs.into_iter().map(|(name, value)| (name, of_json(value))).collect()),
+        Edn::List(list) => Edn::List(list.into_iter().map(normalize_json_numbers).collect()),
+        Edn::Map(pairs) => Edn::Map(
+            pairs
+                .into_iter()
+                .map(|(name, value)| (name, normalize_json_numbers(value)))
+                .collect(),
+        ),
         other => other,
     }
 }
 
 /// Returns the request of a transaction, given its result: the same steps without the values that were read.
-pub(in super::super) fn request(value: &Edn) -> Edn {
+pub(in super::super) fn strip_read_results(value: &Edn) -> Edn {
     let Edn::List(steps) = value else {
         return value.clone();
     };
@@ -118,7 +123,7 @@ pub(in super::super) fn request(value: &Edn) -> Edn {
 /// Returns the value of the invocation, as far as the row of the completion gives it.
 pub(super) fn invocation_value(end: &Row) -> Edn {
     match end.function.as_str() {
-        _ if is_transaction(&end.value) => request(&end.value),
+        _ if is_transaction(&end.value) => strip_read_results(&end.value),
         // It may contain a key, and has no other use.
         "read" | "get" | "dequeue" | "generate" => end.value.clone(),
         function if is_write(function) => end.value.clone(),
@@ -128,7 +133,7 @@ pub(super) fn invocation_value(end: &Row) -> Edn {
 
 /// Returns the field of the input that has the key, if there is one.
 pub(super) fn key_field(row: &Row) -> Option<(&'static str, Value)> {
-    Some(("key", Value::Text(name_of(row.key.as_ref()?))))
+    Some(("key", Value::Text(value_to_name(row.key.as_ref()?))))
 }
 
 /// Replaces empty strings with nil, in a value or in the two values of a compare-and-set.
@@ -141,7 +146,7 @@ pub(super) fn empty_as_nil(value: &mut Edn) {
 }
 
 /// Returns the input of an operation.
-pub(super) fn input(row: &Row) -> Result<Value, RowError> {
+pub(super) fn operation_input(row: &Row) -> Result<Value, RowError> {
     if row.key.is_none() && row.value == Edn::Nil && !matches!(row.function.as_str(), "cas" | "write") {
         return Ok(Value::Null);
     }
@@ -160,7 +165,7 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
                     row.at,
                     format!(
                         "expected [expected new] as :value of :cas, found {}",
-                        shortened(&row.value)
+                        abbreviate(&row.value)
                     ),
                 );
             };
@@ -177,7 +182,7 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
                 && LOG_FUNCTIONS.contains(&function) =>
         {
             for (name, value) in arguments {
-                fields.insert(name_of(name), value_of(value));
+                fields.insert(value_to_name(name), value_of(value));
             }
         }
         _ if row.value == Edn::Nil => {}
@@ -193,7 +198,7 @@ pub(super) fn input(row: &Row) -> Result<Value, RowError> {
 }
 
 /// Returns the output of an operation that began with `begun` and succeeded in the row `end`.
-pub(super) fn output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError> {
+pub(super) fn operation_output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError> {
     let function = end.function.as_str();
     if !is_write(function) || is_transaction(&end.value) {
         return Ok(value_of(&end.value));
@@ -212,9 +217,9 @@ pub(super) fn output(begun: &OpenOperation, end: &Row) -> Result<Value, RowError
             end.at,
             format!(
                 "the operation completes with {}, but its invocation on line {} had {}",
-                shortened(&end.value),
+                abbreviate(&end.value),
                 begun.line,
-                shortened(&begun.value)
+                abbreviate(&begun.value)
             ),
         );
     }
@@ -253,12 +258,12 @@ pub fn value_of(value: &Edn) -> Value {
         Edn::Text(text) => Value::Text(text.clone()),
         Edn::Keyword(name) => Value::Literal([":", name].concat()),
         Edn::Other(text) => Value::Literal(text.clone()),
-        Edn::List(list) => Value::List(list.iter().map(element_of).collect()),
+        Edn::List(list) => Value::List(list.iter().map(convert_element).collect()),
         Edn::Set(set) => Value::set(set.iter().map(value_of)),
         Edn::Map(pairs) => Value::Map(
             pairs
                 .iter()
-                .map(|(key, value)| (name_of(key), value_of(value)))
+                .map(|(key, value)| (value_to_name(key), value_of(value)))
                 .collect(),
         ),
     }
@@ -266,7 +271,7 @@ pub fn value_of(value: &Edn) -> Value {
 
 /// Like [`value_of`], but without a call for an integer, which most elements are.
 #[inline]
-fn element_of(element: &Edn) -> Value {
+fn convert_element(element: &Edn) -> Value {
     match element {
         Edn::Int(number) => Value::Int(*number),
         other => value_of(other),
@@ -274,8 +279,8 @@ fn element_of(element: &Edn) -> Value {
 }
 
 /// Returns the name of an object or of a part of one: a string as it is, unless it would read as another value, and
-/// anything else as written. [`named`] is the inverse.
-fn name_of(value: &Edn) -> String {
+/// anything else as written. [`name_to_value`] is the inverse.
+fn value_to_name(value: &Edn) -> String {
     match value {
         Edn::Text(text) if !reads_as_another(text) => text.clone(),
         Edn::Other(text) if !reads_as_another(text) => format!("'{text}"),
@@ -284,7 +289,7 @@ fn name_of(value: &Edn) -> String {
 }
 
 /// Returns the value that a name stands for.
-pub(crate) fn named(name: &str) -> Edn {
+pub(crate) fn name_to_value(name: &str) -> Edn {
     let text = || Edn::Text(name.to_owned());
     match name.strip_prefix('\'') {
         Some(symbol) if !symbol.is_empty() => Edn::Other(symbol.to_owned()),

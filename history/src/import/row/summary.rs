@@ -1,7 +1,7 @@
 //! Sums up how the rows of a file were read: the mapping, the open questions, and notes for the user.
 
 use super::super::edn::{Edn, Position};
-use super::super::fields::Cells;
+use super::super::fields::RowCells;
 use super::super::interpretation::{Ambiguity, Interpretation};
 use super::super::mapping::Section;
 use super::super::reading::RowError;
@@ -37,8 +37,8 @@ impl RowParser<'_> {
     pub(super) fn interpretation(&mut self) -> Interpretation {
         for (id, at, is_used) in self.outcomes.flags(&self.fields) {
             match is_used {
-                true => self.fields.use_as(id, Role::Flag),
-                false => self.fields.ignore(at, id, &Edn::Nil, false),
+                true => self.fields.record_role(id, Role::Flag),
+                false => self.fields.record_ignored_value(at, id, &Edn::Nil, false),
             }
         }
         let mut ambiguities = self.questions.clone();
@@ -94,7 +94,7 @@ impl RowParser<'_> {
         self.fields.check_spelling(&self.options.mapping)?;
         let skipped = self.skipped;
         if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {
-            let mut cells = Cells::default();
+            let mut cells = RowCells::default();
             cells.unknown = std::mem::take(&mut self.first_unknown);
             let what = "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
                         \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"";
@@ -116,7 +116,7 @@ impl RowParser<'_> {
         let notes = skipped
             .into_iter()
             .chain(sums)
-            .chain(self.fields.note())
+            .chain(self.fields.unknown_fields_note())
             .chain(self.unmatched_entries())
             .chain(interpretation.notes());
         let notes = notes.collect();
@@ -133,7 +133,7 @@ impl RowParser<'_> {
             let names: Vec<&str> = match section {
                 Section::Fields => names.filter(|name| !self.fields.has(name)).collect(),
                 Section::Functions => names.filter(|name| !self.functions.has(name)).collect(),
-                Section::Outcomes => self.outcomes.unmatched(mapping).collect(),
+                Section::Outcomes => self.outcomes.unmatched_mapping_entries(mapping).collect(),
                 Section::Values => names
                     .filter(|name| !(self.options.is_for_model && self.functions.has(name)))
                     .collect(),

@@ -111,9 +111,11 @@ impl SessionEvents {
             count,
             nodes: 4 * count,
         });
-        self.store
-            .nodes
-            .extend(steps.iter().flat_map(|step| nodes(step, is_invocation, &self.names)));
+        self.store.nodes.extend(
+            steps
+                .iter()
+                .flat_map(|step| step_to_flat_nodes(step, is_invocation, &self.names)),
+        );
 
         let process = ProcessId(transaction.session);
         let time_ns = self.label.at(match self.label {
@@ -147,7 +149,7 @@ impl SessionEvents {
 }
 
 /// Returns a step as `[function key value]`.
-fn nodes(step: &Step, is_invocation: bool, names: &[Span]) -> [Node; 4] {
+fn step_to_flat_nodes(step: &Step, is_invocation: bool, names: &[Span]) -> [Node; 4] {
     let key = if step.is_named {
         Node::Text(names[step.key as usize])
     } else {

@@ -32,7 +32,7 @@ impl Interval {
 
 /// The place of an event among those of the same clock tick.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum TickPart {
+enum OrderWithinTick {
     Invocations,
     OrderedSession,
     Completions,
@@ -50,8 +50,11 @@ pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowErro
     // The result must not depend on the names of the clients.
     sessions.sort_by_key(|(_, intervals)| intervals[0].row);
 
-    let part_of = |head: &RowHeader| head.ending.map_or(TickPart::Invocations, |_| TickPart::Completions);
-    let mut places: Vec<(TickPart, usize)> = rows.heads.iter().map(part_of).zip(0..).collect();
+    let part_of = |head: &RowHeader| {
+        head.ending
+            .map_or(OrderWithinTick::Invocations, |_| OrderWithinTick::Completions)
+    };
+    let mut places: Vec<(OrderWithinTick, usize)> = rows.heads.iter().map(part_of).zip(0..).collect();
     let mut tick_owners: BTreeMap<i64, u32> = BTreeMap::new();
     for (session, intervals) in sessions {
         for pair in intervals.windows(2).filter(|pair| pair[0].end == Some(pair[1].start)) {
@@ -70,7 +73,7 @@ pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowErro
         ranks.sort_unstable();
         for ((row, tick), rank) in events().zip(ranks) {
             let part = if owns(tick) {
-                TickPart::OrderedSession
+                OrderWithinTick::OrderedSession
             } else {
                 places[row].0
             };
@@ -99,7 +102,7 @@ fn intervals_by_client(rows: &Rows) -> Result<BTreeMap<ProcessKey, Vec<Interval>
         let start = head.time_ns().unwrap_or(i64::MIN);
         let end = completion.and_then(RowHeader::time_ns);
         if end.is_some_and(|end| end < start) {
-            return row_error(rows.row(head).at, "the operation ends before it starts");
+            return row_error(rows.unpack_row(head).at, "the operation ends before it starts");
         }
         let is_ok = completion.is_some_and(|completion| completion.ending == Some(Ending::Ok));
         by_client

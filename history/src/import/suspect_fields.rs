@@ -5,12 +5,14 @@
 use std::collections::BTreeMap;
 
 use super::edn::{Edn, Position};
-use super::fields::{Cells, FieldId, FieldTable, is_zero};
+use super::fields::{FieldId, FieldTable, RowCells, is_go_zero_value};
 use super::interpretation::Ambiguity;
 use super::mapping::Section;
-use super::outcome::{Meaning, contains_any, doubt_in, is_harmless, is_not_found, known_word};
-use super::reading::{Row, word};
-use super::vocabulary::{Role, normalized};
+use super::outcome::{
+    Meaning, contains_any, find_indeterminate_phrase, indicates_no_error, is_not_found, known_word_meaning,
+};
+use super::reading::{Row, mapping_entry_name};
+use super::vocabulary::{Role, normalize_name};
 use crate::event::Ending;
 
 /// Parts of the names of fields that hold outcomes.
@@ -48,7 +50,7 @@ pub(super) struct SuspectTable(BTreeMap<&'static str, FunctionRows>);
 
 impl SuspectTable {
     /// Examines the ignored fields of a completion. `function` is its usual name.
-    pub fn record(&mut self, row: &Row, function: &'static str, cells: &Cells, fields: &FieldTable) {
+    pub fn record(&mut self, row: &Row, function: &'static str, cells: &RowCells, fields: &FieldTable) {
         let is_ok = match row.ending {
             None | Some(Ending::Info) => return,
             Some(ending) => ending == Ending::Ok,
@@ -59,25 +61,25 @@ impl SuspectTable {
         for (index, (id, value)) in cells.unknown.iter().chain(&cells.remarks).enumerate() {
             let name = &fields[*id].normalized;
             let has_outcome_name = name == "rc" || contains_any(OUTCOME_NAMES, name);
-            let is_set_flag = *value == Edn::Int(1) && doubt_in(name).is_some();
+            let is_set_flag = *value == Edn::Int(1) && find_indeterminate_phrase(name).is_some();
             let is_text = matches!(value, Edn::Text(_) | Edn::Keyword(_));
             if !(is_text || has_outcome_name || is_set_flag)
-                || is_zero(value)
-                || is_harmless(value)
+                || is_go_zero_value(value)
+                || indicates_no_error(value)
                 || fields[*id].is_stated
             {
                 continue;
             }
 
-            let text = normalized(&word(value));
+            let text = normalize_name(&mapping_entry_name(value));
             let is_error = || {
                 has_outcome_name
                     || contains_any(ERROR_WORDS, &text)
                     || is_not_found(value)
-                    || known_word(value) == Some(Meaning::Info)
+                    || known_word_meaning(value) == Some(Meaning::Info)
             };
             let rows = of_function.fields.entry(*id).or_default();
-            if is_set_flag || doubt_in(&text).is_some() || is_ok && is_error() {
+            if is_set_flag || find_indeterminate_phrase(&text).is_some() || is_ok && is_error() {
                 rows.errors.push(row.at);
             } else if is_ok && index < cells.unknown.len() {
                 rows.texts.push(row.at);

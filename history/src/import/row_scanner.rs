@@ -23,7 +23,7 @@ pub(super) struct DirectRow<'a> {
 }
 
 /// Returns the row at the start of `text` and its length in bytes, and replaces `value` with its packed value.
-pub(super) fn scan<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Option<(DirectRow<'a>, usize)> {
+pub(super) fn scan_row<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Option<(DirectRow<'a>, usize)> {
     let mut scanner = Scanner {
         rest: text.strip_prefix(b"{")?,
         is_json,
@@ -36,13 +36,13 @@ pub(super) fn scan<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Op
     let mut steps = None;
     value.clear();
     while scanner.peek()? != b'}' {
-        let is_repeated = match scanner.name()? {
+        let is_repeated = match scanner.scan_name()? {
             b"process" => client.replace(scanner.next_number()?).is_some(),
             b"index" => index.replace(scanner.next_number()?).is_some(),
             b"time" => time.replace(scanner.next_number()?).is_some(),
-            b"f" => function.replace(scanner.name()?).is_some(),
-            b"type" => ending.replace(ending_of(scanner.name()?)?).is_some(),
-            b"value" => steps.replace(scanner.value(value)?).is_some(),
+            b"f" => function.replace(scanner.scan_name()?).is_some(),
+            b"type" => ending.replace(parse_event_type(scanner.scan_name()?)?).is_some(),
+            b"value" => steps.replace(scanner.pack_value(value)?).is_some(),
             _ => return None,
         };
         if is_repeated {
@@ -60,7 +60,7 @@ pub(super) fn scan<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Op
     Some((row, text.len() - scanner.rest.len() + 1))
 }
 
-fn ending_of(name: &[u8]) -> Option<Option<Ending>> {
+fn parse_event_type(name: &[u8]) -> Option<Option<Ending>> {
     Some(match name {
         b"invoke" => None,
         b"ok" => Some(Ending::Ok),
@@ -109,7 +109,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads the letters of a name, up to the end of its token.
     #[inline(always)]
-    fn letters(&mut self) -> Option<&'a [u8]> {
+    fn scan_identifier(&mut self) -> Option<&'a [u8]> {
         let length = self
             .rest
             .iter()
@@ -121,7 +121,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads a string without escapes, after its opening quote.
     #[inline(always)]
-    fn string(&mut self) -> Option<&'a [u8]> {
+    fn scan_string(&mut self) -> Option<&'a [u8]> {
         let length = self.rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | b'\n'))?;
         let (content, rest) = self.rest.split_at(length);
         self.rest = rest.strip_prefix(b"\"")?;
@@ -130,12 +130,12 @@ impl<'a> Scanner<'a> {
 
     /// Reads a keyword, or a string in JSON.
     #[inline(always)]
-    fn name(&mut self) -> Option<&'a [u8]> {
+    fn scan_name(&mut self) -> Option<&'a [u8]> {
         let first = self.peek()?;
         self.rest = &self.rest[1..];
         match first {
-            b':' => self.letters(),
-            b'"' if self.is_json => self.string(),
+            b':' => self.scan_identifier(),
+            b'"' if self.is_json => self.scan_string(),
             _ => None,
         }
     }
@@ -143,12 +143,12 @@ impl<'a> Scanner<'a> {
     #[inline(always)]
     fn next_number(&mut self) -> Option<i64> {
         self.peek().filter(u8::is_ascii_digit)?;
-        self.number()
+        self.scan_number()
     }
 
     /// Reads a number that starts at the next byte.
     #[inline(always)]
-    fn number(&mut self) -> Option<i64> {
+    fn scan_number(&mut self) -> Option<i64> {
         let mut number = 0_i64;
         while let [digit @ b'0'..=b'9', rest @ ..] = self.rest {
             number = number.checked_mul(10)?.checked_add(i64::from(digit - b'0'))?;
@@ -159,7 +159,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads a number of one or two digits and the separator after it, if they come next.
     #[inline(always)]
-    fn small_element(&mut self) -> Option<u8> {
+    fn scan_small_number(&mut self) -> Option<u8> {
         let (number, rest) = match self.rest {
             [tens @ b'0'..=b'9', ones @ b'0'..=b'9', b' ' | b',', rest @ ..] => {
                 (10 * (tens - b'0') + (ones - b'0'), rest)
@@ -174,7 +174,7 @@ impl<'a> Scanner<'a> {
     /// Appends a value to `out`. Returns the names of its steps if it is a transaction, and `None` for a value that
     /// needs the general reader.
     #[inline(always)]
-    fn value(&mut self, out: &mut Vec<u8>) -> Option<StepNames> {
+    fn pack_value(&mut self, out: &mut Vec<u8>) -> Option<StepNames> {
         // The innermost open list: the offset of its header, and its length so far.
         let mut header = 0;
         let mut length = 0;
@@ -186,16 +186,16 @@ impl<'a> Scanner<'a> {
         loop {
             // Most of a long history is lists of small numbers.
             while depth > 0
-                && let Some(number) = self.small_element()
+                && let Some(number) = self.scan_small_number()
             {
                 packed::put_int(out, i64::from(number));
                 length += 1;
             }
             let first = self.peek()?;
             if first.is_ascii_digit() {
-                packed::put_int(out, self.number()?);
+                packed::put_int(out, self.scan_number()?);
             } else if first == b'n' {
-                let word = self.letters()?;
+                let word = self.scan_identifier()?;
                 (word == b"nil" || word == b"null" && self.is_json).then(|| packed::put_nil(out))?;
             } else {
                 self.rest = &self.rest[1..];
@@ -213,7 +213,7 @@ impl<'a> Scanner<'a> {
                         {
                             // The general reader completes a short step such as `[:r :x]`.
                             (length == 3).then_some(())?;
-                            names = names.with(name?);
+                            names = names.union(name?);
                             steps += 1;
                         }
                         names = if depth == 1 && steps != length {
@@ -227,7 +227,11 @@ impl<'a> Scanner<'a> {
                     }
                     b':' | b'"' => {
                         let is_keyword = first == b':';
-                        let name = if is_keyword { self.letters()? } else { self.string()? };
+                        let name = if is_keyword {
+                            self.scan_identifier()?
+                        } else {
+                            self.scan_string()?
+                        };
                         let known = packed::put_name(out, name, is_keyword)?;
                         if (depth, length) == (2, 0) {
                             step_name = Some(known);
@@ -252,7 +256,7 @@ mod tests {
     use super::*;
     use crate::binary::bytes::Cursor;
 
-    fn values() -> impl Strategy<Value = String> {
+    fn value_strategy() -> impl Strategy<Value = String> {
         let atoms = [
             "0",
             "17",
@@ -281,18 +285,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_is_packed_as_the_general_reader_reads_it(value in values()) {
+        fn packed_value_matches_general_reader(value in value_strategy()) {
             let text = format!("{{:process 0 :type :ok :f :txn :value {value}}}");
             let mut bytes = Vec::new();
-            if let Some((_, length)) = scan(text.as_bytes(), false, &mut bytes) {
+            if let Some((_, length)) = scan_row(text.as_bytes(), false, &mut bytes) {
                 let expected = edn::Reader::new(value.as_bytes()).next_form().expect("EDN");
-                prop_assert_eq!((Some(packed::take(&mut Cursor::new(&bytes))), length), (expected, text.len()));
+                prop_assert_eq!((Some(packed::unpack_value(&mut Cursor::new(&bytes))), length), (expected, text.len()));
             }
         }
 
         #[test]
-        fn both_readers_give_the_same_events(
-            values in prop::collection::vec(values(), 1..6),
+        fn direct_and_general_readers_give_same_events(
+            values in prop::collection::vec(value_strategy(), 1..6),
             function in prop::sample::select(vec!["txn", "write", "read"]),
         ) {
             // Only the general reader accepts a tab.

@@ -7,7 +7,7 @@ use super::{Edn, ends_token};
 const DEPTH_MAX: usize = 8;
 
 /// Returns the map at the beginning of `text` and its length in bytes. `stack` is scratch memory.
-pub(super) fn row(text: &[u8], is_json: bool, stack: &mut Vec<Edn>) -> Option<(Edn, usize)> {
+pub(super) fn parse_row(text: &[u8], is_json: bool, stack: &mut Vec<Edn>) -> Option<(Edn, usize)> {
     let text = &text[..text.len().min(super::ROW_VALUES_MAX.min(super::TOKEN_BYTES_MAX))];
     // For each open collection, its closing bracket and the length of the stack at its beginning.
     let mut open = [(0, 0); DEPTH_MAX];
@@ -45,7 +45,7 @@ pub(super) fn row(text: &[u8], is_json: bool, stack: &mut Vec<Edn>) -> Option<(E
                 let value = match byte {
                     _ if byte != close => return None,
                     b']' => Edn::List(stack.split_off(first)),
-                    _ => Edn::Map(pairs(stack.drain(first..))?),
+                    _ => Edn::Map(into_map_entries(stack.drain(first..))?),
                 };
                 if depth == 0 {
                     return Some((value, at));
@@ -76,7 +76,7 @@ pub(super) fn row(text: &[u8], is_json: bool, stack: &mut Vec<Edn>) -> Option<(E
 }
 
 /// Pairs the keys and values of a map; `None` if a key has no value.
-pub(super) fn pairs(mut items: impl ExactSizeIterator<Item = Edn>) -> Option<Vec<(Edn, Edn)>> {
+pub(super) fn into_map_entries(mut items: impl ExactSizeIterator<Item = Edn>) -> Option<Vec<(Edn, Edn)>> {
     let mut pairs = Vec::with_capacity(items.len() / 2);
     while let Some(key) = items.next() {
         pairs.push((key, items.next()?));
