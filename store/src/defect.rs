@@ -369,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back_and_others_are_refused() {
+    fn parses_defect_names_and_rejects_unknown_ones() {
         for defect in Defect::ALL {
             assert_eq!(defect.name().parse(), Ok(defect));
         }
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_listed_once_with_a_sentence_and_a_world() {
+    fn each_defect_is_listed_once_with_description_and_world() {
         let names: BTreeSet<_> = Defect::ALL.map(Defect::name).into();
         assert_eq!(names.len(), Defect::ALL.len());
         for defect in Defect::ALL {

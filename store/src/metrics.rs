@@ -122,7 +122,7 @@ impl Metrics {
 
 /// Returns all metrics of a member in Prometheus' text format, version 0.0.4.
 pub(crate) fn text(consensus: &impl Consensus) -> String {
-    let mut families = of_state(consensus);
+    let mut families = state_gauges(consensus);
     families.extend(consensus.metrics().into_iter().flat_map(Metrics::collect));
     families.retain(|family| !family.get_metric().is_empty());
     families.sort_by(|a, b| a.name().cmp(b.name()));
@@ -131,7 +131,7 @@ pub(crate) fn text(consensus: &impl Consensus) -> String {
 }
 
 /// Returns the gauges that are read from the member's current state.
-fn of_state(consensus: &impl Consensus) -> Vec<MetricFamily> {
+fn state_gauges(consensus: &impl Consensus) -> Vec<MetricFamily> {
     let status = consensus.status();
     let (revision, compacted, used) = consensus.with_state(|kv| (kv.revision().0, kv.compacted(), kv.used_bytes()));
     let gauges: [(&str, &str, f64); 11] = [

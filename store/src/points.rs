@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_differ_and_read_back() {
+    fn point_names_are_unique_and_round_trip() {
         let names: BTreeSet<_> = ALL.iter().map(|point| point.name).collect();
         assert_eq!(names.len(), ALL.len());
         for point in ALL {

@@ -55,7 +55,7 @@ fn calls() -> usize {
 }
 
 #[test]
-fn every_answer_is_etcds() {
+fn responses_match_etcd() {
     let Some(etcd) = Etcd::start() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -99,7 +99,7 @@ fn every_answer_is_etcds() {
 
 /// Compares leases and watch events, for any key or range, from any revision on.
 #[test]
-fn every_event_is_etcds() {
+fn watch_events_match_etcd() {
     let Some(etcd) = Etcd::start() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

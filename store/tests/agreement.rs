@@ -74,7 +74,7 @@ fn names_the_way_back(why: &str) {
 
 /// Each member is copied in turn, with writes in between; then all folders are lost and replaced by the copies.
 #[test]
-fn a_member_whose_copy_is_newer_than_that_of_the_majority_stops() {
+fn member_stops_if_majority_was_restored_from_older_copy() {
     block_on(async {
         for purges in [false, true] {
             let options = Options {
@@ -117,7 +117,7 @@ fn a_member_whose_copy_is_newer_than_that_of_the_majority_stops() {
 /// Two members restart with empty folders while the third is down, and found the cluster anew. The third one's data can
 /// be recovered.
 #[test]
-fn a_member_that_was_away_while_the_others_began_anew_keeps_its_data_and_stops() {
+fn member_of_recreated_cluster_keeps_old_data_and_stops() {
     block_on(async {
         let mut group = Group::with(3, quick()).await;
         put(&group, 0, 0..20).await;
@@ -157,7 +157,7 @@ fn a_member_that_was_away_while_the_others_began_anew_keeps_its_data_and_stops()
 
 /// Log and identity are older copies, but the snapshot beside them is not.
 #[test]
-fn an_older_log_beside_a_later_snapshot_is_refused() {
+fn rejects_log_older_than_snapshot() {
     block_on(async {
         let options = Options {
             snapshot_count: 10,
@@ -256,7 +256,7 @@ fn a_member_whose_state_differs_raises_the_alarm() {
 
 /// A leader that leaves transfers leadership before it ends.
 #[test]
-fn a_leader_that_leaves_hands_over() {
+fn departing_leader_transfers_leadership() {
     crate::group::in_virtual_time(async {
         // No election timeout can pass during this test.
         let election = Duration::from_secs(20);

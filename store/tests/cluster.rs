@@ -83,7 +83,7 @@ fn a_write_waits_for_the_successor_of_a_dead_leader() {
 /// While its leader stays, a cluster with the defect `ack-before-quorum` does nothing wrong: acknowledged writes are
 /// read through every member, at the promised revision, and no update is lost.
 #[test]
-fn acknowledging_before_a_quorum_harms_nobody_while_the_leader_stays() {
+fn ack_before_quorum_is_harmless_under_stable_leader() {
     crate::group::in_virtual_time(async {
         let group = Group::start([Defect::AckBeforeQuorum].into()).await;
         'undisturbed: loop {
@@ -131,7 +131,7 @@ fn acknowledging_before_a_quorum_harms_nobody_while_the_leader_stays() {
 /// A partitioned leader acknowledges no put, unless it has the defect: then the put is acknowledged and lost. Even so,
 /// the leader itself answers no read without a quorum.
 #[test]
-fn only_with_the_defect_is_a_put_acknowledged_that_no_quorum_has() {
+fn put_needs_quorum_unless_defect_is_planted() {
     crate::group::in_virtual_time(async {
         for has_defect in [false, true] {
             let defects = has_defect.then_some(Defect::AckBeforeQuorum);

@@ -72,7 +72,7 @@ async fn found(disk: &MemoryDisk, defect: Option<Defect>) -> LogImage {
 
 /// An answered vote or entry is on the disk, except with the corresponding defect.
 #[test]
-fn what_is_answered_is_durable_unless_a_defect_says_otherwise() {
+fn acknowledged_writes_are_durable_unless_defect_is_planted() {
     // One thread, so that a late sync cannot come between an answer and the copy of the disk.
     tokio_test::block_on(async {
         for (defect, has_vote, has_entry) in [
@@ -97,7 +97,7 @@ fn what_is_answered_is_durable_unless_a_defect_says_otherwise() {
 
 /// Appends four entries, removes the last three, replaces the second, and checks which of them a restart finds.
 #[test]
-fn a_truncation_outlives_a_restart_unless_it_is_not_logged() {
+fn truncation_survives_restart_unless_defect_is_planted() {
     block_on(async {
         for (defect, payloads) in [
             (None, vec!["payload 0", "new"]),
@@ -126,7 +126,7 @@ fn a_truncation_outlives_a_restart_unless_it_is_not_logged() {
 
 /// The last batch loses its last bytes: it is dropped, or accepted with zeros in it. Either way the log goes on.
 #[test]
-fn a_torn_record_is_dropped_unless_it_is_accepted() {
+fn torn_record_is_dropped_unless_defect_is_planted() {
     block_on(async {
         for (defect, payloads) in [
             (None, vec![&b"whole"[..]]),
@@ -153,7 +153,7 @@ fn a_torn_record_is_dropped_unless_it_is_accepted() {
 
 /// One bit of the second of three batches is flipped.
 #[test]
-fn damage_is_an_error_unless_it_is_taken_for_the_end() {
+fn corruption_fails_recovery_unless_defect_is_planted() {
     block_on(async {
         let disk = MemoryDisk::default();
         let (wal, _) = open(disk.clone(), None).await.expect("opens");
@@ -178,7 +178,7 @@ fn damage_is_an_error_unless_it_is_taken_for_the_end() {
 
 /// Each segment holds one batch.
 #[test]
-fn a_new_segment_syncs_its_folder_unless_that_is_lost() {
+fn new_segment_syncs_directory_unless_defect_is_planted() {
     block_on(async {
         let mut syncs = Vec::new();
         for defect in [None, Some(Defect::LostDirectorySync)] {

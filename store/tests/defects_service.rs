@@ -24,7 +24,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// A partitioned follower does not know the last write.
 #[test]
-fn a_lonely_follower_answers_no_linearizable_read_unless_a_defect_lets_it() {
+fn isolated_follower_serves_linearizable_read_only_with_defect() {
     crate::group::in_virtual_time(async {
         for defect in [None, Some(Defect::FollowerServesLinearizableRead)] {
             let group = Group::start(defect.into_iter().collect()).await;
@@ -53,7 +53,7 @@ fn a_lonely_follower_answers_no_linearizable_read_unless_a_defect_lets_it() {
 
 /// A partitioned leader answers no read, except during the lease of the defect.
 #[test]
-fn a_lonely_leader_answers_no_linearizable_read_unless_it_has_a_lease() {
+fn isolated_leader_serves_linearizable_read_only_with_lease_defect() {
     crate::group::in_virtual_time(async {
         for defect in [None, Some(Defect::LeaseRead)] {
             let group = Group::start(defect.into_iter().collect()).await;
@@ -75,7 +75,7 @@ fn a_lonely_leader_answers_no_linearizable_read_unless_it_has_a_lease() {
 
 /// Two clients replace one value at the same time.
 #[test]
-fn one_of_two_swaps_fails_unless_conditions_are_decided_early() {
+fn one_of_two_competing_swaps_fails_unless_defect_is_planted() {
     block_on(async {
         for defect in [None, Some(Defect::TxnNotAtomic)] {
             let group = Group::start(defect.into_iter().collect()).await;
@@ -96,7 +96,7 @@ fn one_of_two_swaps_fails_unless_conditions_are_decided_early() {
 
 /// The calls of one follower are lost.
 #[test]
-fn an_unanswered_write_is_indeterminate_and_sent_once_unless_a_defect_knows_better() {
+fn unanswered_write_is_indeterminate_and_sent_once_unless_defect_is_planted() {
     crate::group::in_virtual_time(async {
         for defect in [
             None,

@@ -111,7 +111,7 @@ fn content(disk: &MemoryDisk, path: &str) -> usize {
 
 /// Damages every file of the folder in every way, alone and together with the files that protect it.
 #[test]
-fn a_damaged_folder_is_refused_or_serves_everything() {
+fn damaged_directory_is_rejected_or_loses_no_data() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..30).await;
@@ -174,7 +174,7 @@ fn a_damaged_folder_is_refused_or_serves_everything() {
 
 /// Any combination of deleted files is noticed.
 #[test]
-fn what_is_missing_is_missed_in_every_combination() {
+fn detects_every_combination_of_missing_files() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..40).await;
@@ -213,7 +213,7 @@ fn an_unfinished_snapshot_shows_that_a_folder_was_used() {
 
 /// The folder is as version 1 wrote it: an identity of 28 bytes and no watermark. From then on it has both.
 #[test]
-fn a_folder_of_the_first_version_opens_and_is_watched_from_then_on() {
+fn version_1_directory_opens_and_gains_loss_detection() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..40).await;
@@ -300,7 +300,7 @@ fn a_member_that_lost_its_folder_does_not_vote() {
 
 /// A folder that is an older copy as a whole is consistent; only the leader can tell.
 #[test]
-fn a_folder_from_yesterday_is_refused_by_what_the_leader_knows() {
+fn stale_directory_is_detected_through_leader() {
     block_on(async {
         let mut group = Group::steady(3, quick()).await;
         let place = 1;
@@ -325,7 +325,7 @@ fn a_folder_from_yesterday_is_refused_by_what_the_leader_knows() {
 /// The third founder is late: the others begin without it and serve, and it can join them. Before that, the first one
 /// is killed during its first start, once with a folder that has nothing but its identity.
 #[test]
-fn founders_start_in_any_order() {
+fn initial_members_start_in_any_order() {
     block_on(async {
         let mut group = Group::of(3, quick());
         group.start_next(0).await;
@@ -348,7 +348,7 @@ fn founders_start_in_any_order() {
 
 /// A member that is started with the folder of another one reports that.
 #[test]
-fn a_member_refuses_the_folder_of_another_one() {
+fn rejects_directory_of_another_member() {
     block_on(async {
         let mut group = Group::with(3, quick()).await;
         group.leader().await;
@@ -387,7 +387,7 @@ fn a_stray_file_is_left_alone() {
 
 /// A member whose disk is too full to note a new member goes on, and notes it once there is room.
 #[test]
-fn a_full_disk_does_not_end_a_member_that_meets_a_new_one() {
+fn member_with_full_disk_survives_handshake_with_new_member() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..5).await;
@@ -410,7 +410,7 @@ fn a_full_disk_does_not_end_a_member_that_meets_a_new_one() {
 
 /// A copy of a running log may hold batches that a power loss took afterwards, and whose numbers were reused.
 #[test]
-fn a_log_that_went_on_otherwise_is_refused() {
+fn rejects_log_with_different_continuation() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..5).await;

@@ -36,7 +36,7 @@ proptest! {
     })]
 
     #[test]
-    fn answers_are_those_of_the_model(calls in vec(requests::call(REVISIONS), 1..40)) {
+    fn responses_match_reference_model(calls in vec(requests::call(REVISIONS), 1..40)) {
         let mut kv = Kv::new();
         let mut model = Model { changes: Vec::new(), revision: 1, compacted: -1 };
         for call in calls {

@@ -15,7 +15,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// A new leader extends existing leases by an election timeout, but not those that it grants itself, however early.
 #[test]
-fn a_lease_that_a_new_leader_grants_ends_in_its_time() {
+fn lease_granted_by_new_leader_expires_on_time() {
     TokioRuntime::new(2).block_on(async {
         let options = Options {
             election: 100 * LONG,
@@ -40,7 +40,7 @@ fn a_lease_that_a_new_leader_grants_ends_in_its_time() {
 
 /// A follower that has not applied a grant yet does not say that the lease has expired.
 #[test]
-fn a_follower_that_lags_tells_the_time_and_the_keys_of_a_lease() {
+fn lagging_follower_reports_lease_ttl_and_keys() {
     TokioRuntime::new(2).block_on(async {
         let group = Group::steady(3, Options::default()).await;
         let leader = &group.nodes[0];

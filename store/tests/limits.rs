@@ -201,7 +201,7 @@ fn ranges(count: usize) -> pb::TxnRequest {
 }
 
 #[test]
-fn what_is_too_large_is_refused_before_it_is_proposed() {
+fn rejects_oversized_request_before_proposing() {
     block_on(async {
         let group = Group::with(
             1,

@@ -26,6 +26,6 @@ impl StoreBuilder<T, LogStore<MemoryEnv>, Machine<MemoryEnv>> for Builder {
 }
 
 #[test]
-fn openrafts_suite_passes() {
+fn passes_openraft_storage_suite() {
     crate::group::in_virtual_time(Suite::test_all(Builder)).expect("the suite passes");
 }

@@ -141,7 +141,7 @@ fn a_learner_is_promoted_when_it_has_caught_up() {
 /// A member that is removed while unreachable learns of that later and stops, without disrupting the others. Added
 /// again with the same URLs, it is another member.
 #[test]
-fn a_member_that_was_away_when_it_was_removed_stops() {
+fn member_removed_while_offline_stops() {
     block_on(async {
         let mut group = members(3).await;
         let leader = group.leader().await;
@@ -184,7 +184,7 @@ fn a_member_that_was_away_when_it_was_removed_stops() {
 
 /// Leadership moves to the named member at once; a follower answers that it cannot do that.
 #[test]
-fn leadership_moves() {
+fn leadership_can_be_transferred() {
     block_on(async {
         let group = Group::steady(3, Options::default()).await;
         write_and_read(&group, 1).await;

@@ -59,7 +59,7 @@ async fn restored(group: &Group, place: usize, state: Kv) -> MemoryDisk {
 }
 
 #[test]
-fn members_go_on_from_the_state_that_they_were_restored_from() {
+fn restored_members_continue_from_snapshot_state() {
     TokioRuntime::new(2).block_on(async {
         let options = Options {
             election: Duration::from_millis(100),
@@ -180,7 +180,7 @@ async fn connect(url: &str) -> tonic::transport::Channel {
 
 /// Skipped if there is no etcd, like the comparisons with it.
 #[test]
-fn a_cluster_goes_on_from_a_snapshot_of_an_etcd() {
+fn restores_cluster_from_a_snapshot_of_an_etcd() {
     let Some(etcd) = Etcd::start() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -288,7 +288,7 @@ fn users_outlive_restarts_and_are_in_snapshots() {
 }
 
 #[test]
-fn only_a_whole_snapshot_is_restored_and_only_to_an_empty_folder() {
+fn restore_requires_complete_snapshot_and_empty_directory() {
     TokioRuntime::new(2).block_on(async {
         let group = Group::with(1, Options::default()).await;
         let leader = group.leader().await;

@@ -119,7 +119,7 @@ const ANSWERS: [(Ask, &str); 36] = [
 ];
 
 #[tokio::test]
-async fn who_may_ask_for_what_is_what_etcd_says() {
+async fn permission_checks_match_etcd() {
     let group = Group::with(1, Options::default()).await;
     let users = UserSettings {
         credentials: Some(Arc::new(Credentials::new(4))),

@@ -215,7 +215,7 @@ fn a_key_is_written_read_and_deleted() {
 }
 
 #[test]
-fn only_what_may_write_is_proposed_and_only_linearizable_reads_wait() {
+fn only_writes_are_proposed_and_only_linearizable_reads_wait() {
     block_on(async {
         let single = Single::default();
         let mut kv = single.kv();
@@ -321,7 +321,7 @@ fn metadata_names_the_operation_and_the_deadline() {
 }
 
 #[test]
-fn refusals_have_etcds_codes_and_texts() {
+fn errors_have_etcd_codes_and_messages() {
     block_on(async {
         let single = Single::default();
         let mut kv = single.kv();
@@ -479,7 +479,7 @@ fn a_learner_answers_serializable_reads_only() {
 }
 
 #[test]
-fn a_reply_that_does_not_fit_is_an_error() {
+fn reply_of_wrong_kind_is_an_error() {
     block_on(async {
         let single = Single::default();
         let other = command_reply::Response::DeleteRange(pb::DeleteRangeResponse::default());
@@ -494,7 +494,7 @@ fn a_reply_that_does_not_fit_is_an_error() {
 }
 
 #[test]
-fn members_status_and_alarms() {
+fn reports_members_status_and_alarms() {
     block_on(async {
         let single = Single::default();
         single.kv().put(put("k", "v")).await.expect("put");
@@ -564,7 +564,7 @@ fn members_status_and_alarms() {
 
 /// Reads of compacted and future revisions are refused; the newest state stays.
 #[test]
-fn states_before_a_compaction_are_gone() {
+fn compacted_revisions_cannot_be_read() {
     block_on(async {
         let single = Single::default();
         let mut kv = single.kv();
@@ -613,7 +613,7 @@ fn states_before_a_compaction_are_gone() {
 }
 
 #[test]
-fn what_is_missing_says_so() {
+fn unsupported_methods_return_unimplemented() {
     block_on(async {
         let single = Single::default();
         let mut maintenance = MaintenanceClient::new(single.routes());
@@ -632,7 +632,7 @@ fn what_is_missing_says_so() {
 
 /// The member was behind, and learns of a compaction and of later changes at the same time.
 #[test]
-fn a_watch_that_begins_after_a_compaction_misses_nothing_of_what_follows() {
+fn watch_started_after_compaction_gets_all_later_events() {
     block_on(async {
         let single = Single::default();
         let mut kv = single.kv();

@@ -30,7 +30,7 @@ fn refused(ended: Result<(), ApiError>) -> String {
 }
 
 #[test]
-fn users_wait_until_every_member_knows_them() {
+fn adding_users_requires_auth_support_on_all_members() {
     TokioRuntime::new(2).block_on(async {
         let mut group = Group::of(3, Options::default());
         group.start_next(0).await;

@@ -134,7 +134,7 @@ async fn recover(disk: MemoryDisk, segment_bytes: u64) -> Result<LogImage, WalEr
 }
 
 #[test]
-fn recovery_is_the_fold_of_the_requests() {
+fn recovered_state_matches_applied_requests() {
     block_on(async {
         // Small segments hold one batch each, so that the state at the start of a segment is used too.
         for segment_bytes in [4096, 256] {
@@ -146,7 +146,7 @@ fn recovery_is_the_fold_of_the_requests() {
 }
 
 #[test]
-fn a_log_goes_on_after_any_restart() {
+fn log_accepts_writes_after_any_restart() {
     block_on(async {
         for segment_bytes in [4096, 256] {
             let mut disk = MemoryDisk::default();
@@ -170,7 +170,7 @@ fn a_log_goes_on_after_any_restart() {
 /// The last batch is cut at each of its bytes, once with zeros after the cut and once with the file ending there:
 /// recovery returns the state before it, and the log can be written again.
 #[test]
-fn a_batch_cut_by_a_crash_is_dropped_as_a_whole() {
+fn torn_batch_is_dropped_entirely() {
     block_on(async {
         let states = live(&story(), 4096).await;
         for pair in states.windows(2) {
@@ -241,7 +241,7 @@ fn a_new_segment_without_a_batch_leaves_the_watermark_as_it_was() {
 }
 
 #[test]
-fn every_flipped_bit_is_an_error_that_names_the_place() {
+fn every_flipped_bit_is_reported_with_its_location() {
     block_on(async {
         for segment_bytes in [4096, 256] {
             let (disk, _) = live(&story(), segment_bytes).await.pop().expect("states");
@@ -268,7 +268,7 @@ fn every_flipped_bit_is_an_error_that_names_the_place() {
 }
 
 #[test]
-fn a_cut_anywhere_but_at_the_very_end_is_an_error() {
+fn truncated_file_is_an_error_except_at_log_end() {
     block_on(async {
         let (disk, _) = live(&story(), 256).await.pop().expect("states");
         let paths = disk.paths();
@@ -327,7 +327,7 @@ fn requests_that_wait_together_share_one_sync() {
 /// Entries are appended and truncated before the first sync: the events, read in order, must end where the log does, or
 /// its boot would look as if entries had been lost.
 #[test]
-fn evidence_of_a_truncation_comes_after_that_of_what_it_cuts() {
+fn truncate_evidence_follows_persist_evidence() {
     // One thread, so that both requests wait when the writer looks.
     tokio_test::block_on(async {
         let env = MemoryEnv::default();
@@ -369,7 +369,7 @@ fn a_lost_first_segment_is_an_error() {
 }
 
 #[test]
-fn a_failed_sync_stops_the_log_for_good() {
+fn failed_sync_stops_log_permanently() {
     block_on(async {
         let env = MemoryEnv::default();
         let (wal, _) = Wal::open(&env, settings(4096)).await.expect("opens");
@@ -463,7 +463,7 @@ async fn content_of(stored: &StoredSnapshot<MemoryEnv>) -> Vec<Bytes> {
 }
 
 #[test]
-fn a_snapshot_reads_back_and_damage_is_an_error() {
+fn snapshot_round_trips_and_rejects_corruption() {
     block_on(async {
         let env = MemoryEnv::default();
         let store = SnapshotStore::open(&env).await.expect("opens");
@@ -496,7 +496,7 @@ fn a_snapshot_reads_back_and_damage_is_an_error() {
 /// A snapshot received in pieces equals the one that was sent; one that lacks a piece or was changed on the way is
 /// refused, and unfinished files are gone after a restart.
 #[test]
-fn a_snapshot_that_comes_in_pieces_is_whole_or_refused() {
+fn chunked_snapshot_is_complete_or_rejected() {
     block_on(async {
         let env = MemoryEnv::default();
         let from = SnapshotStore::open(&env).await.expect("opens");

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_are_fixed_by_their_labels() {
+    fn label_determines_random_stream() {
         let draw = |seed, incarnation, purpose, a| seeded(seed, incarnation, Stream { purpose, a, b: 0 }).next_u64();
         let first = draw(1, 0, Purpose::Test, 0);
         assert_eq!(first, draw(1, 0, Purpose::Test, 0));

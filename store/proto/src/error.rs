@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_grpcs_numbers() {
+    fn codes_match_grpc_numbers() {
         for (index, code) in Code::ALL.into_iter().enumerate() {
             assert_eq!(code as usize, index + 1);
             assert_eq!(Code::from_number(code as u32), code);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_survives_the_way_between_members() {
+    fn error_round_trips_between_members() {
         let error = ApiError::future_revision();
         assert_eq!(ApiError::from(peer::Error::from(error.clone())), error);
     }

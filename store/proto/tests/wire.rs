@@ -12,7 +12,7 @@ use tribunal_proto::mvccpb::{Event, KeyValue, event};
 use tribunal_proto::peer::{Command, PeerCall, command};
 
 #[test]
-fn key_value_and_event() {
+fn key_value_and_event_wire_format() {
     let kv = KeyValue {
         key: Bytes::from_static(b"k"),
         create_revision: 1,
@@ -32,7 +32,7 @@ fn key_value_and_event() {
 }
 
 #[test]
-fn range() {
+fn range_wire_format() {
     let request = RangeRequest {
         key: Bytes::from_static(b"a"),
         range_end: Bytes::from_static(b"b"),
@@ -63,7 +63,7 @@ fn range() {
 }
 
 #[test]
-fn put() {
+fn put_wire_format() {
     let request = PutRequest {
         key: Bytes::from_static(b"k"),
         value: Bytes::from_static(b"v"),
@@ -79,7 +79,7 @@ fn put() {
 }
 
 #[test]
-fn transaction() {
+fn transaction_wire_format() {
     let condition = Compare {
         result: compare::CompareResult::NotEqual.into(),
         target: compare::CompareTarget::Lease.into(),
@@ -134,7 +134,7 @@ fn transaction() {
 }
 
 #[test]
-fn header_member_and_status() {
+fn header_member_and_status_wire_format() {
     let header = ResponseHeader {
         cluster_id: 1,
         member_id: 2,
@@ -177,7 +177,7 @@ fn header_member_and_status() {
 
 /// Log entries outlive the program that wrote them, so their field numbers are fixed as well.
 #[test]
-fn a_command_reads_back_and_shares_its_buffer() {
+fn command_round_trips_without_copying() {
     let put = PutRequest {
         key: Bytes::from_static(b"k"),
         value: Bytes::from(vec![7; 100]),

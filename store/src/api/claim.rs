@@ -15,7 +15,7 @@ use super::adapter::{Adapter, Reply};
 use crate::service::{ClaimService, Consensus};
 
 /// etcd's server calls itself as a client here, which keeps the message of a refusal but not its code.
-fn without_code(status: Status) -> Status {
+fn strip_status_code(status: Status) -> Status {
     match status.code() {
         Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => Status::unknown(status.message()),
         _ => status,
@@ -25,11 +25,13 @@ fn without_code(status: Status) -> Status {
 #[tonic::async_trait]
 impl<C: Consensus> Lock for Adapter<C, ClaimService<C>> {
     async fn lock(&self, request: Request<LockRequest>) -> Reply<LockResponse> {
-        self.unary(request, ClaimService::lock).await.map_err(without_code)
+        self.unary(request, ClaimService::lock).await.map_err(strip_status_code)
     }
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Reply<UnlockResponse> {
-        self.unary(request, ClaimService::unlock).await.map_err(without_code)
+        self.unary(request, ClaimService::unlock)
+            .await
+            .map_err(strip_status_code)
     }
 }
 
@@ -38,26 +40,34 @@ impl<C: Consensus> Election for Adapter<C, ClaimService<C>> {
     type ObserveStream = BoxStream<LeaderResponse>;
 
     async fn campaign(&self, request: Request<CampaignRequest>) -> Reply<CampaignResponse> {
-        self.unary(request, ClaimService::campaign).await.map_err(without_code)
+        self.unary(request, ClaimService::campaign)
+            .await
+            .map_err(strip_status_code)
     }
 
     async fn proclaim(&self, request: Request<ProclaimRequest>) -> Reply<ProclaimResponse> {
-        self.unary(request, ClaimService::proclaim).await.map_err(without_code)
+        self.unary(request, ClaimService::proclaim)
+            .await
+            .map_err(strip_status_code)
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Reply<LeaderResponse> {
-        self.unary(request, ClaimService::leader).await.map_err(without_code)
+        self.unary(request, ClaimService::leader)
+            .await
+            .map_err(strip_status_code)
     }
 
     async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
-        let (context, request) = self.gate.enter(request).await.map_err(without_code)?;
+        let (context, request) = self.gate.enter(request).await.map_err(strip_status_code)?;
         let leaders = self.service.clone().observe(context.caller, &request);
         let gate = self.gate.clone();
         let leaders = leaders.map_err(move |error| gate.error_status::<LeaderRequest>(context.caller, error));
-        Ok(Response::new(Box::pin(leaders.map_err(without_code))))
+        Ok(Response::new(Box::pin(leaders.map_err(strip_status_code))))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Reply<ResignResponse> {
-        self.unary(request, ClaimService::resign).await.map_err(without_code)
+        self.unary(request, ClaimService::resign)
+            .await
+            .map_err(strip_status_code)
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_and_reported_with_the_next_message() {
+    fn suppressed_denials_are_counted_in_next_message() {
         let log = DenialLog::default();
         let logged = (0..1000).filter_map(|millis| log.admit(Duration::from_millis(millis)));
         assert_eq!(logged.collect::<Vec<_>>(), [0; 20]);

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_of_every_unit() {
+    fn parses_timeout_in_every_unit() {
         for (text, expected) in [
             ("1H", Some(Duration::from_secs(3600))),
             ("2M", Some(Duration::from_secs(120))),

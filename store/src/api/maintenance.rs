@@ -10,7 +10,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{Adapter, Reply};
-use super::large::stream_in_background;
+use super::background_stream::stream_in_background;
 use super::status;
 use crate::service::{ApiError, Consensus, MaintenanceService};
 

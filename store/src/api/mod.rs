@@ -8,21 +8,21 @@
 
 mod adapter;
 mod auth;
+mod background_stream;
 mod claim;
 mod cluster;
 mod cors;
 mod denials;
 mod framing;
 mod gate;
+mod grpc_metrics;
 mod health;
 mod http;
 pub(crate) mod jwt;
 mod kv;
-mod large;
 mod lease;
 mod listener;
 mod maintenance;
-mod observed;
 mod unary;
 mod users;
 mod watch;
@@ -57,11 +57,11 @@ pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::Adapter;
 use gate::RequestGate;
+pub(crate) use grpc_metrics::GrpcMetrics;
+use grpc_metrics::MeteredService;
 use health::HealthService;
 use kv::KvRouter;
 use listener::GrpcServices;
-pub(crate) use observed::GrpcMetrics;
-use observed::MeteredService;
 use users::Users;
 
 // Names from earlier releases.

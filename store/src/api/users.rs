@@ -149,7 +149,7 @@ impl Users {
     /// Creates a token for a user whose password has this hash.
     pub fn token(&self, key: &[u8], user: u64, password: &[u8], issued: Duration) -> String {
         let signed = format!("{user}.{}", issued.as_secs());
-        let signature = hmac::sign(&signing_key(key), &message(&signed, password));
+        let signature = hmac::sign(&signing_key(key), &signing_input(&signed, password));
         format!("{signed}.{}", hex::encode(signature))
     }
 
@@ -164,7 +164,7 @@ impl Users {
             return None;
         }
         let bytes = hex::decode(signature).ok()?;
-        hmac::verify(&signing_key(auth.key()), &message(signed, password), &bytes).ok()?;
+        hmac::verify(&signing_key(auth.key()), &signing_input(signed, password), &bytes).ok()?;
 
         let ttl = self.settings.token_ttl;
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
@@ -190,6 +190,6 @@ fn signing_key(key: &[u8]) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, key)
 }
 
-fn message(signed: &str, password: &[u8]) -> Vec<u8> {
+fn signing_input(signed: &str, password: &[u8]) -> Vec<u8> {
     [signed.as_bytes(), b".", password].concat()
 }

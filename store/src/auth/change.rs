@@ -145,14 +145,14 @@ impl Auth {
 
     fn grant_permission(&mut self, request: &pb::AuthRoleGrantPermissionRequest) -> Result<bool, AuthError> {
         let granted = request.perm.as_ref().ok_or(AuthError::PermissionNotGiven)?;
-        if !has_keys(granted) {
+        if !has_nonempty_range(granted) {
             return Err(AuthError::Senseless);
         }
         let role = role_mut(&mut self.roles, &request.name)?;
         let permissions = &mut role.key_permission;
         match permissions
             .iter_mut()
-            .find(|known| is_same(known, &granted.key, &granted.range_end))
+            .find(|known| has_same_range(known, &granted.key, &granted.range_end))
         {
             Some(known) => known.perm_type = granted.perm_type,
             None => {
@@ -174,7 +174,7 @@ impl Auth {
         let role = role_mut(&mut self.roles, &request.role)?;
         let before = role.key_permission.len();
         role.key_permission
-            .retain(|known| !is_same(known, &request.key, &request.range_end));
+            .retain(|known| !has_same_range(known, &request.key, &request.range_end));
         if role.key_permission.len() == before {
             return Err(AuthError::PermissionNotGranted);
         }
@@ -191,12 +191,12 @@ fn role_mut<'a>(roles: &'a mut BTreeMap<String, Role>, name: &str) -> Result<&'a
     roles.get_mut(name).ok_or(AuthError::RoleNotFound)
 }
 
-fn is_same(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
+fn has_same_range(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
     permission.key == key && permission.range_end == range_end
 }
 
 /// Returns true if a permission's range can contain a key.
-fn has_keys(permission: &Permission) -> bool {
+fn has_nonempty_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end[..] == [0] || key < range_end)
 }

@@ -10,7 +10,7 @@
 //! Source: etcd, `server/auth/store.go` and `range_perm_cache.go`; its documentation, "Role-based access control".
 
 mod change;
-mod covered;
+mod range_permissions;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tribunal_proto::authpb::{Permission, Role, User, permission};
 
-use covered::is_covered;
+use range_permissions::is_covered;
 
 use crate::kv::KeyRange;
 
@@ -72,7 +72,7 @@ pub enum Access {
 }
 
 impl Access {
-    fn is_in(self, permission: &Permission) -> bool {
+    fn is_granted_by(self, permission: &Permission) -> bool {
         match permission.perm_type() {
             permission::Type::Readwrite => true,
             permission::Type::Read => self == Self::Read,
@@ -262,7 +262,7 @@ impl Auth {
         let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
         let granted = roles
             .flat_map(|role| &role.key_permission)
-            .filter(|permission| access.is_in(permission))
+            .filter(|permission| access.is_granted_by(permission))
             .map(|permission| KeyRange::new(&permission.key, &permission.range_end));
         if is_covered(KeyRange::new(key, range_end), granted) {
             Ok(())

@@ -76,7 +76,7 @@ fn with_alice(permissions: &[(Type, &'static str, &'static str)]) -> (Auth, Call
 }
 
 #[test]
-fn permissions_cover_a_range_together_or_not_at_all() {
+fn permissions_must_jointly_cover_whole_range() {
     let read = Type::Read;
     let (auth, alice) = with_alice(&[
         (read, "b", "d"),
@@ -112,7 +112,7 @@ fn permissions_cover_a_range_together_or_not_at_all() {
 }
 
 #[test]
-fn only_those_who_are_known_do_anything_and_only_root_does_everything() {
+fn access_requires_known_user_and_root_has_full_access() {
     let (mut auth, alice) = with_alice(&[]);
     let (root, _) = auth.user("root").expect("it was added");
     let check = |auth: &Auth, caller| (auth.check(caller, Access::Read, b"k", b""), auth.check_admin(caller));
@@ -140,7 +140,7 @@ fn only_those_who_are_known_do_anything_and_only_root_does_everything() {
 }
 
 #[test]
-fn a_user_who_comes_back_is_another_one() {
+fn recreated_user_has_new_identity() {
     let (mut auth, alice) = with_alice(&[(Type::Read, "k", "")]);
     assert_eq!(auth.check(alice, Access::Read, b"k", b""), Ok(()));
     let delete = Change::UserDelete(pb::AuthUserDeleteRequest {
@@ -173,7 +173,7 @@ fn root_cannot_be_locked_out() {
 }
 
 #[test]
-fn the_state_reads_back() {
+fn auth_state_round_trips() {
     let (auth, _) = with_alice(&[(Type::Readwrite, "a", "b")]);
     let stored = auth.to_stored().expect("there are users");
     assert_eq!(Auth::from_stored(&stored), Ok(auth));

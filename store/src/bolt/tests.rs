@@ -24,7 +24,7 @@ fn file(buckets: Vec<Bucket<(Bytes, Bytes)>>) -> Vec<u8> {
 }
 
 #[test]
-fn a_million_small_and_a_few_long_values_are_read_as_written() {
+fn many_small_and_few_large_values_round_trip() {
     let entry = |number: u32| {
         let len = if number.is_multiple_of(9_999) {
             20_000
@@ -51,7 +51,7 @@ fn a_million_small_and_a_few_long_values_are_read_as_written() {
 }
 
 #[test]
-fn the_second_description_serves_where_the_first_is_damaged() {
+fn falls_back_to_second_meta_page() {
     let entries = vec![(Bytes::from_static(b"k"), Bytes::from_static(b"v"))];
     let mut file = file(vec![Bucket {
         name: "key",
@@ -67,7 +67,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_is_written_is_read(
+    fn arbitrary_entries_round_trip(
         entries in btree_map(vec(any::<u8>(), 1..300), vec(any::<u8>(), 0..6_000), 0..80),
     ) {
         let entries: Entries = entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
@@ -76,7 +76,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_ends_in_an_error_or_in_entries(changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..20)) {
+    fn reading_corrupt_database_does_not_panic(changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..20)) {
         let entry = |number: u16| (Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from(vec![1; 40]));
         let mut file = file(vec![Bucket { name: "key", entries: (0..2_000).map(entry).collect::<Entries>() }]);
         for (index, byte) in changes {

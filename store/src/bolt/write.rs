@@ -153,7 +153,7 @@ impl<E: Entry> Pages<E> {
     }
 
     /// The first four pages: metadata twice, no free pages, the root bucket.
-    fn front(&self) -> Bytes {
+    fn header_pages(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(4 * PAGE_BYTES);
         for id in [0, 1] {
             let begin = bytes.len();
@@ -244,7 +244,7 @@ impl<E: Entry> Iterator for Pages<E> {
                     level: 0,
                     node: 0,
                 };
-                Some(self.front())
+                Some(self.header_pages())
             }
             PageCursor::Node { bucket, level, node } => {
                 let PageCursor::Node { bucket, level, node } = self.next_node(bucket, level, node)? else {

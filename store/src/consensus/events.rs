@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_change_is_told_once() {
+    fn each_change_is_logged_once() {
         let followed = ReportedState {
             term: 3,
             leader: Some("n2".to_owned()),

@@ -19,51 +19,32 @@
 //! Evidence of votes, persistence, truncation and purges is recorded by the writer of the log, that of commits by the
 //! log's adapter, that of application by the state machine, and that of responses by this module. Only `Role` comes from
 //! openraft's metrics, which may skip a short-lived role.
+//!
+//! Start with `node`. A put goes through `requests::write`, `storage::log` and `storage::machine`, and a read through
+//! `requests::read`. `peer` carries calls between members, `cluster` decides who is a member, and `divergence` compares
+//! their data.
 
-mod admission;
-mod agreement;
-mod assembly;
-mod audit_log;
-mod capability;
-mod channel;
-mod digests;
+mod cluster;
+mod divergence;
 mod events;
-mod export;
-mod force_new;
-mod handler;
-mod health;
-mod hedge;
-mod identity;
-mod lease;
-mod limits;
-mod log;
-mod log_digest;
-mod machine;
 mod manual_timers;
-mod membership;
-mod network;
 mod node;
-mod opening;
-mod pace;
-mod planted;
+mod peer;
 mod progress;
-mod quota;
 mod raft_config;
-mod read;
-mod restore;
+mod requests;
 mod runtime;
 mod settings;
-mod space;
+mod storage;
 mod types;
 pub mod wire;
-mod write;
 
-pub use handler::{HandlerError, PeerHandler};
-pub use identity::{Identity, Peer, cluster_id, member_id};
-pub use log::LogStore;
-pub use machine::Machine;
+pub use cluster::identity::{Identity, Peer, cluster_id, member_id};
 pub use node::{Node, REMOVED};
-pub use restore::restore;
+pub use peer::handler::{HandlerError, PeerHandler};
 pub use settings::{ENTRIES_KEPT, NodeSettings, QUOTA_BYTES, StartError};
+pub use storage::log::LogStore;
+pub use storage::machine::Machine;
+pub use storage::restore::restore;
 pub use types::{Member, Proposal, Reply, Types};
 pub use wire::MAY_ARRIVE_TWICE;

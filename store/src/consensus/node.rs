@@ -16,23 +16,23 @@ use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
-use super::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry, refounded_message};
-use super::assembly::Assembly;
-use super::capability;
-use super::force_new::force_new_cluster;
-use super::identity::{Identity, Peer, member_id};
-use super::lease::{LeaseDeadlines, LeaseQuery};
-use super::limits::PendingWrites;
-use super::log::LogStore;
-use super::log_digest::DivergedPeers;
-use super::machine::Machine;
-use super::network::Network;
-use super::opening::OpenedStorage;
-use super::quota::AlarmSlot;
+use super::cluster::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry, refounded_message};
+use super::cluster::capability;
+use super::cluster::force_new::force_new_cluster;
+use super::cluster::identity::{Identity, Peer, member_id};
+use super::divergence::log_digest::DivergedPeers;
+use super::peer::assembly::Assembly;
+use super::peer::network::Network;
 use super::raft_config::raft_config;
-use super::read::PendingReads;
+use super::requests::lease::{LeaseDeadlines, LeaseQuery};
+use super::requests::limits::PendingWrites;
+use super::requests::quota::AlarmSlot;
+use super::requests::read::PendingReads;
 use super::settings::{NodeSettings, StartError};
-use super::space::LogLimits;
+use super::storage::log::LogStore;
+use super::storage::machine::Machine;
+use super::storage::opening::OpenedStorage;
+use super::storage::space::LogLimits;
 use super::types::{Member, Types};
 use super::wire::{HandshakeRequest, JoinResponse, MemberDetails};
 use crate::bolt::Pages;
@@ -163,10 +163,10 @@ impl<E: Env> Node<E> {
         let found = image.state();
         let mut log = LogStore::new(env.clone(), wal, image)
             .map_err(|error| start_error(error.into()))?
-            .plant(&settings.defects);
+            .with_defects(&settings.defects);
         let machine = Machine::new(env.clone(), log.clone(), snapshots)
-            .limit(LogLimits::new(settings.wal.segment_bytes))
-            .plant(&settings.defects);
+            .with_limits(LogLimits::new(settings.wal.segment_bytes))
+            .with_defects(&settings.defects);
         if settings.forces_new_cluster {
             if is_new {
                 return Err(StartError::NothingToForce);
@@ -191,7 +191,7 @@ impl<E: Env> Node<E> {
             let settled = folder.settle(&settings.name, is_new, &others, note).await;
             settled.map_err(start_error)?;
         }
-        if let Some(folder) = folder.as_ref().filter(|_| !is_new && settings.watches_log()) {
+        if let Some(folder) = folder.as_ref().filter(|_| !is_new && settings.detects_log_loss()) {
             let introduction = HandshakeRequest {
                 member: own.0,
                 instance: folder.instance(),
@@ -277,9 +277,11 @@ impl<E: Env> Node<E> {
             node.inner.gate.open();
             drop(E::Runtime::spawn(node.clone().record_roles()));
         } else if begins_alone {
-            node.begin().await.map_err(StartError::Consensus)?;
+            node.begin()
+                .await
+                .map_err(|error| StartError::Consensus(error.to_string()))?;
         }
-        drop(E::Runtime::spawn(node.clone().introduce()));
+        drop(E::Runtime::spawn(node.clone().run_handshakes()));
         drop(E::Runtime::spawn(node.clone().follow_membership()));
         drop(E::Runtime::spawn(node.clone().promote_pending()));
         drop(E::Runtime::spawn(node.clone().compare_members()));
@@ -291,15 +293,14 @@ impl<E: Env> Node<E> {
     }
 
     /// Lets a new member take part: from here on it makes promises. It founds the cluster, unless it joins one.
-    pub(super) async fn begin(&self) -> Result<(), String> {
+    pub(super) async fn begin(&self) -> Result<(), StartError> {
         if let Some(folder) = &self.inner.folder {
-            folder.begin().await.map_err(|error| error.to_string())?;
+            folder.begin().await?;
         }
         self.inner.env.record(self.inner.boot.clone());
         drop(E::Runtime::spawn(self.clone().record_roles()));
         if self.inner.settings.joining.is_none() {
-            let founded = initialize_cluster(&self.inner.raft, &self.inner.settings).await;
-            founded.map_err(|error| error.to_string())?;
+            initialize_cluster(&self.inner.raft, &self.inner.settings).await?;
         }
         self.inner.gate.open();
         Ok(())
@@ -312,7 +313,7 @@ impl<E: Env> Node<E> {
 
     /// Waits until the member cannot go on, and returns the reason.
     pub async fn failed(&self) -> String {
-        match E::Runtime::select3(self.fatal_error(), self.removed(), self.refused()).await {
+        match E::Runtime::select3(self.fatal_error(), self.wait_until_removed(), self.wait_until_refused()).await {
             openraft_rt::Select3::First(why) | openraft_rt::Select3::Third(why) => why,
             openraft_rt::Select3::Second(()) => REMOVED.to_owned(),
         }
@@ -402,7 +403,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Waits briefly for a leader to appear. Returns false if the deadline comes first.
-    pub(super) async fn pause(&self, deadline: Duration) -> bool {
+    pub(super) async fn pause_before_retry(&self, deadline: Duration) -> bool {
         let pause = self.inner.settings.heartbeat.min(Duration::from_millis(50));
         let left = deadline.saturating_sub(self.now());
         if left <= pause {
@@ -428,7 +429,7 @@ impl<E: Env> Node<E> {
         self.promote_provisional_alarm();
     }
 
-    pub(super) fn forget(&self, member: u64) {
+    pub(super) fn forget_member_details(&self, member: u64) {
         self.known_details().remove(&member);
     }
 

@@ -2,7 +2,8 @@
 //!
 //! openraft cancels a heartbeat after one heartbeat interval, and a vote request after half an election timeout. Neither
 //! limit can be configured. With a longer round trip, no response would ever count, and the leader would reject all
-//! requests. [`super::network`] sets its own deadline for every call, so openraft's limits are moved out of its way.
+//! requests. [`super::peer::network`] sets its own deadline for every call, so openraft's limits are moved out of its
+//! way.
 
 use std::future::Future;
 use std::io;

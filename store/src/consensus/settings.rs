@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::ConfigError;
 
-use super::identity::{Identity, Peer};
+use super::cluster::identity::{Identity, Peer};
 use crate::defect::Defects;
 use crate::wal::{self, WalError};
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_env::Method;
 use tribunal_history::MemberId;
 
-use super::digests::StateDigest;
+use super::divergence::digests::StateDigest;
 use super::types::{Proposal, Vote};
 use crate::service::{ChangedMembers, MemberChange, REQUEST_BYTES_CEILING};
 
@@ -164,7 +164,7 @@ pub(super) enum InstallResponse<A> {
     Missing,
 }
 
-/// The info that members exchange when they meet. Their [capability level](super::capability) follows, except
+/// The info that members exchange when they meet. Their [capability level](super::cluster::capability) follows, except
 /// from versions without users.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MemberDetails {
@@ -266,7 +266,7 @@ pub fn ask_to_join(peer_urls: &[String]) -> Bytes {
 /// # Errors
 /// The response is malformed; the error says how.
 pub fn decode_join_response(bytes: &[u8]) -> Result<JoinResponse, String> {
-    decode(JOIN, bytes)
+    decode(JOIN, bytes).map_err(|error| error.to_string())
 }
 
 /// Decodes the members and their URLs, which follow the response to a [`JOIN`] request; empty if an earlier version
@@ -286,12 +286,23 @@ pub(super) fn encode(message: &impl Serialize) -> Bytes {
         .into()
 }
 
+/// A message from another member that cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+#[error("a malformed message for {method}: {error}")]
+pub(super) struct MalformedMessage {
+    method: String,
+    error: postcard::Error,
+}
+
 /// Decodes a message and the value that follows it, which is the default if an earlier version sent none.
-pub(super) fn decode_both<T: DeserializeOwned, M: DeserializeOwned + Default>(
+pub(super) fn decode_with_trailer<T: DeserializeOwned, M: DeserializeOwned + Default>(
     method: &str,
     bytes: &[u8],
-) -> Result<(T, M), String> {
-    let malformed = |error| format!("a malformed message for {method}: {error}");
+) -> Result<(T, M), MalformedMessage> {
+    let malformed = |error| MalformedMessage {
+        method: method.to_owned(),
+        error,
+    };
     let (message, rest) = postcard::take_from_bytes(bytes).map_err(malformed)?;
     match rest {
         [] => Ok((message, M::default())),
@@ -300,6 +311,9 @@ pub(super) fn decode_both<T: DeserializeOwned, M: DeserializeOwned + Default>(
 }
 
 /// Decodes a message; an error names the method.
-pub(super) fn decode<T: DeserializeOwned>(method: &str, bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| format!("a malformed message for {method}: {error}"))
+pub(super) fn decode<T: DeserializeOwned>(method: &str, bytes: &[u8]) -> Result<T, MalformedMessage> {
+    postcard::from_bytes(bytes).map_err(|error| MalformedMessage {
+        method: method.to_owned(),
+        error,
+    })
 }

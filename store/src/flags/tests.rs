@@ -33,7 +33,7 @@ fn translate_file(text: &str) -> Result<Translation, FlagError> {
 }
 
 #[test]
-fn flags_have_one_dash_or_two_and_a_value_in_either_place() {
+fn parses_one_or_two_dashes_and_inline_or_separate_values() {
     for text in ["--data-dir D", "-data-dir D", "--data-dir=D", "-data-dir=D"] {
         assert_eq!(arguments(text, &[]), "--data-dir=D", "{text}");
     }
@@ -128,7 +128,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_translation_needs_no_further_translation(
+    fn flag_translation_is_idempotent(
         text in "((-|--|)(name|pre-vote|version|experimental-|x|é|)(=|=0|=true|) ){0,5}"
     ) {
         if let Ok(first) = translate(&text, &[]) {

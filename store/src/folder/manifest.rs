@@ -117,11 +117,11 @@ fn decode(bytes: &[u8]) -> Result<Manifest, WalError> {
     match content.get(7).copied() {
         Some(FIRST_VERSION) if bytes.len() == FIRST_VERSION_BYTES => {
             let mut rest = &content[8..];
-            first_version(&mut rest).ok_or_else(damaged)
+            decode_v1(&mut rest).ok_or_else(damaged)
         }
         Some(version) if version == MAGIC[7] => {
             let mut rest = &content[8..];
-            second_version(&mut rest).ok_or_else(damaged)
+            decode_v2(&mut rest).ok_or_else(damaged)
         }
         Some(found) if found > MAGIC[7] => Err(WalError::Version {
             path: PATH.to_owned(),
@@ -132,7 +132,7 @@ fn decode(bytes: &[u8]) -> Result<Manifest, WalError> {
     }
 }
 
-fn first_version(rest: &mut &[u8]) -> Option<Manifest> {
+fn decode_v1(rest: &mut &[u8]) -> Option<Manifest> {
     Some(Manifest {
         identity: Identity {
             cluster: take_u64(rest)?,
@@ -146,8 +146,8 @@ fn first_version(rest: &mut &[u8]) -> Option<Manifest> {
     })
 }
 
-fn second_version(rest: &mut &[u8]) -> Option<Manifest> {
-    let mut manifest = first_version(rest)?;
+fn decode_v2(rest: &mut &[u8]) -> Option<Manifest> {
+    let mut manifest = decode_v1(rest)?;
     manifest.instance = take_u64(rest).filter(|instance| *instance != 0)?;
     manifest.note = take_u64(rest)?;
     manifest.has_begun = match take::<1>(rest)? {
@@ -175,7 +175,7 @@ mod tests {
     };
 
     #[test]
-    fn a_manifest_reads_back_and_damage_is_none() {
+    fn manifest_round_trips_and_rejects_corruption() {
         let manifest = Manifest {
             identity: IDENTITY,
             name: "nœud".to_owned(),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_version_is_read() {
+    fn reads_version_1_manifest() {
         let mut bytes = b"TRIBMEM\x01".to_vec();
         bytes.extend_from_slice(&IDENTITY.cluster.to_le_bytes());
         bytes.extend_from_slice(&IDENTITY.member.0.to_le_bytes());

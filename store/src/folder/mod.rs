@@ -133,7 +133,7 @@ impl<E: Env> Folder<E> {
                 let new = Manifest {
                     identity: own,
                     name: name.to_owned(),
-                    instance: draw(env, own.member),
+                    instance: random_directory_id(env, own.member),
                     note: 0,
                     has_begun: false,
                     others: BTreeMap::new(),
@@ -181,7 +181,7 @@ impl<E: Env> Folder<E> {
             };
         }
         if is_of_first_version {
-            manifest.instance = draw(&self.env, manifest.identity.member);
+            manifest.instance = random_directory_id(&self.env, manifest.identity.member);
             name.clone_into(&mut manifest.name);
             manifest.has_begun = true;
             manifest.others = members.iter().map(|member| (*member, 0)).collect();
@@ -276,7 +276,7 @@ async fn has_file<E: Env>(env: &E, folder: &'static str, is_wanted: fn(&str) -> 
 }
 
 /// Draws an id for a directory; 0 stands for none.
-fn draw<E: Env>(env: &E, member: MemberId) -> u64 {
+fn random_directory_id<E: Env>(env: &E, member: MemberId) -> u64 {
     let now = env.clock().monotonic();
     let mut rng = env.rng(Stream {
         purpose: Purpose::Identity,

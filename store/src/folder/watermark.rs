@@ -43,7 +43,7 @@ pub struct DurablePoint {
 
 impl DurablePoint {
     /// Combines both; no field ever decreases.
-    fn and(self, to: Self) -> Self {
+    fn merge(self, to: Self) -> Self {
         let later = if to.batch >= self.batch { to } else { self };
         Self {
             covered: self.covered.max(to.covered),
@@ -133,13 +133,13 @@ impl<E: Env> Watermark<E> {
 
     /// Notes a start of the member, durably: every later copy is newer than all earlier ones.
     pub async fn start(&mut self, reached: DurablePoint) -> Result<(), WalError> {
-        self.write(self.reached.and(reached)).await?;
+        self.write(self.reached.merge(reached)).await?;
         self.sync().await
     }
 
     /// Notes what is durable now.
     pub async fn raise(&mut self, to: DurablePoint) -> Result<(), WalError> {
-        let reached = self.reached.and(to);
+        let reached = self.reached.merge(to);
         if reached == self.reached {
             return Ok(());
         }

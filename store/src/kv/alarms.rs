@@ -47,7 +47,7 @@ impl Kv {
 
     /// Returns the error for a command that an alarm forbids. Leases still expire, and history is still compacted on
     /// schedule.
-    pub(super) fn alarm_against(&self, command: &Command) -> Option<ApiError> {
+    pub(super) fn blocking_alarm_error(&self, command: &Command) -> Option<ApiError> {
         if self.alarms.is_empty() || command.caller == Caller::Member.number() {
             return None;
         }

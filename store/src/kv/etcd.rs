@@ -180,7 +180,7 @@ impl Export {
     /// Returns the database, which is generated while it is sent.
     pub fn finish(self, surroundings: &RaftMetadata) -> Pages<Record> {
         let mut buckets = BTreeMap::from(BUCKETS.map(|name| (name, Vec::new())));
-        buckets.insert("key", in_order(self.records));
+        buckets.insert("key", sorted_records(self.records));
         buckets.insert("lease", leases(&self.leases));
         let auth = self.auth.unwrap_or_default();
         buckets.insert("auth", read_auth_settings(&auth));
@@ -215,17 +215,17 @@ fn meta(compacted: i64, surroundings: &RaftMetadata) -> Vec<Record> {
         ids(&surroundings.learners),
     );
     let mut meta = vec![
-        named("confState", members.into()),
-        named("consistent_index", number(surroundings.index)),
-        named("term", number(surroundings.term)),
+        named_record("confState", members.into()),
+        named_record("consistent_index", number(surroundings.index)),
+        named_record("term", number(surroundings.term)),
     ];
     if compacted != NEVER_COMPACTED {
         let revision = Revision::new(compacted, 0, false);
         for name in [FINISHED_COMPACTION, SCHEDULED_COMPACTION] {
-            meta.push(named(name, Bytes::copy_from_slice(revision.as_ref())));
+            meta.push(named_record(name, Bytes::copy_from_slice(revision.as_ref())));
         }
     }
-    in_order(meta)
+    sorted_records(meta)
 }
 
 /// Encodes the leases with their times to live. This store's message has the same fields as etcd's.
@@ -234,14 +234,14 @@ fn leases(leases: &[pb::Lease]) -> Vec<Record> {
         let id = Bytes::copy_from_slice(&lease.id.to_be_bytes());
         Record::Plain(id, lease.encode_to_vec().into())
     };
-    in_order(leases.iter().map(record).collect())
+    sorted_records(leases.iter().map(record).collect())
 }
 
 /// The flag that enables authentication, and the revision of users and roles.
 fn read_auth_settings(auth: &pb::Auth) -> Vec<Record> {
     vec![
-        named(AUTH_ENABLED, Bytes::copy_from_slice(&[u8::from(auth.enabled)])),
-        named(
+        named_record(AUTH_ENABLED, Bytes::copy_from_slice(&[u8::from(auth.enabled)])),
+        named_record(
             AUTH_REVISION,
             Bytes::copy_from_slice(&auth.revision.max(1).to_be_bytes()),
         ),
@@ -251,19 +251,19 @@ fn read_auth_settings(auth: &pb::Auth) -> Vec<Record> {
 fn users(auth: &pb::Auth) -> Vec<Record> {
     let users = auth.users.iter().filter_map(|user| user.user.as_ref());
     let record = |user: &User| Record::Plain(user.name.clone(), user.encode_to_vec().into());
-    in_order(users.map(record).collect())
+    sorted_records(users.map(record).collect())
 }
 
 fn roles(auth: &pb::Auth) -> Vec<Record> {
     let record = |role: &Role| Record::Plain(role.name.clone(), role.encode_to_vec().into());
-    in_order(auth.roles.iter().map(record).collect())
+    sorted_records(auth.roles.iter().map(record).collect())
 }
 
-fn named(name: &'static str, value: Bytes) -> Record {
+fn named_record(name: &'static str, value: Bytes) -> Record {
     Record::Plain(Bytes::from_static(name.as_bytes()), value)
 }
 
-fn in_order(mut records: Vec<Record>) -> Vec<Record> {
+fn sorted_records(mut records: Vec<Record>) -> Vec<Record> {
     records.sort_unstable_by(|a, b| a.key().as_ref().cmp(b.key().as_ref()));
     records
 }

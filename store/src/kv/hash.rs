@@ -10,7 +10,7 @@ use tribunal_history::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::history::History;
-use super::slices::{Access, BYTES_PER_UNIT, ScanControl, Session, at_once};
+use super::slices::{Access, BYTES_PER_UNIT, ScanControl, Session, run_without_pausing};
 use super::{KeyRange, Kv, KvError};
 
 /// A hash and the revisions it covers.
@@ -30,7 +30,7 @@ impl Kv {
     /// # Errors
     /// The revision is compacted, or in the future.
     pub fn hash(&self, revision: i64) -> Result<KvHash, KvError> {
-        at_once(Session::new(self).hash(revision))
+        run_without_pausing(Session::new(self).hash(revision))
     }
 }
 

@@ -8,6 +8,14 @@
 //! version for every change, including deletes, so that any revision since the last compaction can be read. A key that
 //! is put again after a delete begins a new generation, with a new create revision and version 1.
 //!
+//! ```text
+//! command    revision   x afterward
+//! put x=a    2          a, version 1, created at 2
+//! put x=b    3          b, version 2, created at 2
+//! delete x   4          absent; a read at revision 3 still returns b
+//! put x=c    5          c, version 1, created at 5
+//! ```
+//!
 //! Commands are checked against the state only here; everything that can be checked without the state is checked before
 //! a command is proposed (`crate::service`).
 //!
@@ -27,13 +35,13 @@ mod etcd;
 mod hash;
 mod history;
 mod lease;
-mod permitted;
+mod permissions;
 mod range;
-mod room;
+mod response_budget;
+mod response_size;
 mod slices;
 mod txn;
 mod view;
-mod weight;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -54,19 +62,19 @@ pub use etcd::{Export, ImportError, RaftMetadata, Record};
 pub use hash::KvHash;
 pub use lease::TTL_MAX;
 pub use range::KeyRange;
-pub use room::ANSWER_BYTES_MAX;
+pub use response_budget::ANSWER_BYTES_MAX;
 pub use txn::{count_operations, is_read_only};
 
 pub(crate) use compaction::ReclaimProgress;
+pub(crate) use response_size::{LARGE_BYTES, ResponseSize};
 pub(crate) use slices::{Access, AccessMut, SLICE, Session};
-pub(crate) use weight::{LARGE_BYTES, ResponseSize};
 
 use crate::auth::Auth;
 use changes::Changes;
 use compaction::Garbage;
 use history::{History, Version};
 use lease::Leases;
-use slices::at_once;
+use slices::run_without_pausing;
 use txn::Transaction;
 use view::Views;
 
@@ -166,7 +174,7 @@ impl Kv {
     /// # Errors
     /// The revision is compacted, or in the future; the response is too large.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
-        at_once(Session::new(self).range(request))
+        run_without_pausing(Session::new(self).range(request))
     }
 
     /// Executes a read-only transaction.
@@ -177,12 +185,12 @@ impl Kv {
     /// # Panics
     /// If the transaction may write, see [`is_read_only`].
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
-        at_once(Session::new(self).read_txn(request))
+        run_without_pausing(Session::new(self).read_txn(request))
     }
 
     /// Returns whether a transaction's conditions hold now; for the planted defect `txn-not-atomic`.
     pub(crate) fn conditions_hold(&self, request: &TxnRequest) -> bool {
-        at_once(Session::new(self).conditions_hold(request))
+        run_without_pausing(Session::new(self).conditions_hold(request))
     }
 
     /// Planted defect `reused-revision`: drops deleted keys, and takes the newest revision from the remaining ones.
@@ -195,7 +203,7 @@ impl Kv {
     /// Applies a command from the log. The reply's headers hold only the newest revision, after this command. A command
     /// that is refused changes nothing, except one whose response is too large: it has taken effect.
     pub fn apply(&mut self, command: &Command) -> CommandReply {
-        let reply = at_once(apply_in_slices(&mut *self, command));
+        let reply = run_without_pausing(apply_in_slices(&mut *self, command));
         if is_physical_compaction(command) {
             self.reclaim_all();
         } else {
@@ -216,13 +224,15 @@ impl Kv {
     /// Applies a put that is not part of a transaction.
     fn put(&mut self, request: &PutRequest) -> Result<PutResponse, KvError> {
         self.check_lease(request.lease)?;
-        self.check_kept(request)?;
+        self.check_ignore_flags(request)?;
+
         // A long value is most of the buffer that it came in, so it is not copied.
-        let value = if request.value.len() < LONG {
+        let value = if request.value.len() < SHARED_VALUE_BYTES_MIN {
             Bytes::copy_from_slice(&request.value)
         } else {
             request.value.clone()
         };
+
         let response = self.stage_put(request, value, 0);
         self.revision += 1;
         Ok(response)
@@ -250,6 +260,7 @@ impl Kv {
     fn record(&mut self, key: &[u8], version: Version) {
         self.digest = next_digest(self.digest, key, &version);
         self.size_bytes += version.size_bytes(key);
+
         let main = version.main;
         let sub = version.sub;
         let (key, lease) = match self.keys.get_key_value(key) {
@@ -257,6 +268,7 @@ impl Kv {
             None => (Bytes::copy_from_slice(key), 0),
         };
         self.attach(&key, lease, &version);
+
         match self.keys.entry(key.clone()) {
             Entry::Occupied(history) => history.into_mut().push(version),
             Entry::Vacant(place) => {
@@ -280,9 +292,11 @@ async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<com
     use command::Request;
     use command_reply::Response;
 
-    if let Some(error) = access.read(|kv| kv.check_command(command).map(|()| kv.alarm_against(command)))? {
+    // Permissions and alarms are replicated state, so every member reaches the same decision here.
+    if let Some(error) = access.read(|kv| kv.check_command(command).map(|()| kv.blocking_alarm_error(command)))? {
         return Ok(Response::Error(error.into()));
     }
+
     Ok(match command.request.as_ref().ok_or(KvError::EmptyCommand)? {
         Request::Put(request) => Response::Put(access.write(|kv| kv.put(request))?),
         Request::DeleteRange(request) => Response::DeleteRange(Transaction::begin(access).delete_alone(request).await),
@@ -301,7 +315,7 @@ pub(crate) fn is_physical_compaction(command: &Command) -> bool {
 }
 
 /// Length in bytes from which a value keeps its buffer and is not copied.
-const LONG: usize = 512;
+const SHARED_VALUE_BYTES_MIN: usize = 512;
 
 /// Chains a change to the hash of all changes before it.
 fn next_digest(digest: u128, key: &[u8], version: &Version) -> u128 {

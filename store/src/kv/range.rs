@@ -11,7 +11,7 @@ use tribunal_proto::mvccpb::KeyValue;
 
 use super::KvError;
 use super::history::Version;
-use super::room::ResponseBudget;
+use super::response_budget::ResponseBudget;
 use super::slices::{Access, CollectedKeys, Session};
 
 /// The keys that a request selects by `key` and `range_end`.
@@ -66,7 +66,7 @@ impl<A: Access> Session<A> {
         &mut self,
         request: &RangeRequest,
         current: i64,
-        room: &mut ResponseBudget,
+        budget: &mut ResponseBudget,
     ) -> Result<RangeResponse, KvError> {
         if request.revision > current {
             return Err(KvError::FutureRevision);
@@ -79,17 +79,21 @@ impl<A: Access> Session<A> {
         if revision < self.view.compacted {
             return Err(KvError::Compacted);
         }
+
         let limit = usize::try_from(request.limit)
             .ok()
             .filter(|limit| *limit > 0)
             .unwrap_or(usize::MAX);
-        let fetched = if request.count_only {
+
+        // One key beyond the limit is enough to set `more`. The scan still visits every key, for `count`.
+        let fetch_limit = if request.count_only {
             0
-        } else if sees_all(request) {
+        } else if needs_all_keys(request) {
             usize::MAX
         } else {
             limit.saturating_add(1)
         };
+
         let target = request.sort_target();
         let order = request.sort_order();
         let keys_only = request.keys_only;
@@ -99,7 +103,7 @@ impl<A: Access> Session<A> {
         let mut found = CollectedKeys::default();
         let collect = |key: &Bytes, version: &Version| {
             count += 1;
-            if found.kvs.len() < fetched && passes(request, version) {
+            if found.kvs.len() < fetch_limit && passes_revision_filters(request, version) {
                 found.push(if needs_values {
                     version.key_value(key)
                 } else {
@@ -111,17 +115,18 @@ impl<A: Access> Session<A> {
             .await;
 
         let more = found.kvs.len() > limit;
-        let mut left = *room;
-        let shape = move |mut kvs: Vec<KeyValue>| {
+        let mut budget_left = *budget;
+        let sort_and_limit = move |mut kvs: Vec<KeyValue>| {
             sort(target, order, &mut kvs);
             kvs.truncate(limit);
             if keys_only {
                 kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
             }
-            (left.take(&kvs).map(|()| kvs), left)
+            (budget_left.take(&kvs).map(|()| kvs), budget_left)
         };
-        let (kvs, left) = self.finish(found, shape).await;
-        *room = left;
+        let (kvs, budget_left) = self.finish(found, sort_and_limit).await;
+        *budget = budget_left;
+
         Ok(RangeResponse {
             header: Some(ResponseHeader {
                 revision: current,
@@ -136,7 +141,7 @@ impl<A: Access> Session<A> {
 
 /// Returns true if sorting or filters apply before the limit. With a sort target but no order, sorting comes after the
 /// limit, as in etcd.
-fn sees_all(request: &RangeRequest) -> bool {
+fn needs_all_keys(request: &RangeRequest) -> bool {
     let filters = [
         request.min_mod_revision,
         request.max_mod_revision,
@@ -146,7 +151,7 @@ fn sees_all(request: &RangeRequest) -> bool {
     request.sort_order != SortOrder::None as i32 || filters.iter().any(|bound| *bound != 0)
 }
 
-fn passes(request: &RangeRequest, version: &Version) -> bool {
+fn passes_revision_filters(request: &RangeRequest, version: &Version) -> bool {
     let within = |value, min, max| (min == 0 || min <= value) && (max == 0 || value <= max);
     within(version.main, request.min_mod_revision, request.max_mod_revision)
         && within(

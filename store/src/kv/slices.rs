@@ -17,8 +17,8 @@ use tribunal_proto::mvccpb::KeyValue;
 use super::Kv;
 use super::history::{History, Version};
 use super::range::KeyRange;
+use super::response_size::{LARGE_BYTES, ResponseSize, bytes_of};
 use super::view::View;
-use super::weight::{LARGE_BYTES, ResponseSize, bytes_of};
 
 /// Units of work in one slice. Visiting a key is one unit, so a slice takes a fraction of a millisecond.
 pub(crate) const SLICE: usize = 2_048;
@@ -76,7 +76,7 @@ impl AccessMut for &mut Kv {
 }
 
 /// Completes an operation on a borrowed state.
-pub(super) fn at_once<T>(operation: impl Future<Output = T>) -> T {
+pub(super) fn run_without_pausing<T>(operation: impl Future<Output = T>) -> T {
     operation.now_or_never().expect("a borrowed state never pauses")
 }
 

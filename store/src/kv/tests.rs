@@ -138,7 +138,7 @@ fn filled() -> Kv {
 }
 
 #[test]
-fn revisions_versions_and_generations() {
+fn writes_update_revision_version_and_generation() {
     let mut kv = Kv::new();
     assert_eq!(kv.revision(), Revision(1));
     assert_eq!(revision(&do_put(&mut kv, put("k", "1")).header), 2);
@@ -167,7 +167,7 @@ fn revisions_versions_and_generations() {
 }
 
 #[test]
-fn ranges_of_keys() {
+fn range_selects_keys_within_bounds() {
     let mut kv = Kv::new();
     for key in ["a", "b", "ba", "bb", "c", "\u{7f}"] {
         do_put(&mut kv, put(key, ""));
@@ -194,7 +194,7 @@ fn ranges_of_keys() {
 }
 
 #[test]
-fn options_of_a_range() {
+fn range_honors_its_options() {
     let kv = filled();
     let all = get("\0", "\0");
     let descending = SortOrder::Descend as i32;
@@ -344,7 +344,7 @@ fn options_of_a_range() {
 }
 
 #[test]
-fn only_keys_and_only_the_count() {
+fn range_supports_keys_only_and_count_only() {
     let kv = filled();
     let request = RangeRequest {
         keys_only: true,
@@ -370,7 +370,7 @@ fn only_keys_and_only_the_count() {
 }
 
 #[test]
-fn earlier_revisions() {
+fn range_reads_earlier_revisions() {
     let mut kv = filled();
     for (revision, expected) in [
         (1, ""),
@@ -441,7 +441,7 @@ fn earlier_revisions() {
 }
 
 #[test]
-fn options_of_a_put() {
+fn put_honors_its_options() {
     let mut kv = filled();
     assert_eq!(
         do_put(
@@ -512,7 +512,7 @@ fn options_of_a_put() {
 }
 
 #[test]
-fn a_delete_takes_a_range() {
+fn delete_removes_key_range() {
     let mut kv = filled();
     let deleted = do_delete(&mut kv, delete("a", "d"));
     let previous: Vec<_> = deleted.prev_kvs.iter().map(|kv| kv.key.clone()).collect();
@@ -528,7 +528,7 @@ fn a_delete_takes_a_range() {
 
 /// Planted defect `reused-revision`: the last change was a delete, and the next one gets the same revision.
 #[test]
-fn a_state_without_its_deleted_keys_has_an_older_revision() {
+fn forgetting_deleted_keys_lowers_revision() {
     let mut kv = Kv::new();
     do_put(&mut kv, put("kept", "1"));
     do_put(&mut kv, put("gone", "2"));

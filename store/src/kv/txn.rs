@@ -23,9 +23,9 @@ use tribunal_proto::etcdserverpb::{
 
 use super::history::{History, Version};
 use super::range::KeyRange;
-use super::room::ResponseBudget;
+use super::response_budget::ResponseBudget;
+use super::response_size::bytes_of;
 use super::slices::{Access, AccessMut, BYTES_PER_UNIT, Batches, CollectedKeys, ScanControl, Session};
-use super::weight::bytes_of;
 use super::{Kv, KvError};
 
 /// Units of work for changing one key.
@@ -102,7 +102,7 @@ impl<'r> Plan<'r> {
             match step {
                 Step::Put(request) => {
                     kv.check_lease(request.lease)?;
-                    kv.check_kept(request)?;
+                    kv.check_ignore_flags(request)?;
                 }
                 Step::Range(request) if request.revision > newest => return Err(KvError::FutureRevision),
                 Step::Range(request) if request.revision != 0 && request.revision < compacted => {
@@ -158,6 +158,7 @@ impl<A: Access> Session<A> {
             is_read_only(request),
             "a transaction that may write goes through the log"
         );
+
         let plan = Plan::new(self, request).await?;
         let mut room = ResponseBudget::new();
         let mut response = TxnResponse {
@@ -165,6 +166,7 @@ impl<A: Access> Session<A> {
             succeeded: plan.succeeded,
             responses: Vec::with_capacity(plan.steps.len()),
         };
+
         for step in &plan.steps {
             let Step::Range(request) = step else {
                 panic!("a transaction that only reads has only ranges")
@@ -204,15 +206,16 @@ impl<A: Access> Session<A> {
             if is_of_value {
                 *left = left.saturating_sub(version.value.len() / BYTES_PER_UNIT);
             }
-            if *holds.insert(compares(condition, version)) {
+            if *holds.insert(condition_holds_for(condition, version)) {
                 ScanControl::Next
             } else {
                 ScanControl::Stop
             }
         };
+
         self.scan_histories(KeyRange::new(&condition.key, &condition.range_end), compare)
             .await;
-        holds.unwrap_or_else(|| !is_of_value && compares(condition, &Version::deleted(0, 0)))
+        holds.unwrap_or_else(|| !is_of_value && condition_holds_for(condition, &Version::deleted(0, 0)))
     }
 }
 
@@ -256,6 +259,7 @@ impl<A: AccessMut> Transaction<A> {
             succeeded: plan.succeeded,
         };
         self.commit(|_| ());
+
         if let Err(error) = self.room.check() {
             self.session.access.discard(response).await;
             return Err(error);
@@ -321,10 +325,12 @@ impl<A: AccessMut> Transaction<A> {
         let range = KeyRange::new(&request.key, &request.range_end);
         let current = self.current();
         self.session.scan(range, current, collect).await;
+
         let deleted = keys.len() as i64;
         for key in keys.into_items() {
             self.delete(&key).await;
         }
+
         // A transaction checks its room when it ends.
         let _ = self.room.take_bytes(previous.bytes);
         DeleteRangeResponse {
@@ -350,7 +356,8 @@ impl Kv {
         let main = self.revision + 1;
         let old = self.version_at(&request.key, main);
         let prev_kv = old.filter(|_| request.prev_kv).map(|old| old.key_value(&request.key));
-        // `check_kept` has refused to keep the value of a missing key.
+
+        // `check_ignore_flags` has refused to keep the value of a missing key.
         let value = match old {
             Some(old) if request.ignore_value => old.value.clone(),
             _ => value,
@@ -360,6 +367,7 @@ impl Kv {
         } else {
             request.lease
         };
+
         let version = Version {
             main,
             sub,
@@ -369,6 +377,7 @@ impl Kv {
             value,
         };
         self.record(&request.key, version);
+
         PutResponse {
             header: header(main),
             prev_kv,
@@ -376,7 +385,7 @@ impl Kv {
     }
 
     /// Checks that a put that keeps value or lease has an existing key.
-    pub(super) fn check_kept(&self, request: &PutRequest) -> Result<(), KvError> {
+    pub(super) fn check_ignore_flags(&self, request: &PutRequest) -> Result<(), KvError> {
         let keeps = request.ignore_value || request.ignore_lease;
         if keeps && self.version_at(&request.key, self.revision).is_none() {
             return Err(KvError::KeyNotFound);
@@ -387,7 +396,7 @@ impl Kv {
 
 /// Compares one version, as etcd does: an unknown target compares equal, an unknown result always holds, and an operand
 /// of another kind counts as 0 or as the empty value.
-fn compares(condition: &Compare, version: &Version) -> bool {
+fn condition_holds_for(condition: &Compare, version: &Version) -> bool {
     let ordering = match (CompareTarget::try_from(condition.target), &condition.target_union) {
         (Ok(CompareTarget::Version), Some(TargetUnion::Version(operand))) => version.version.cmp(operand),
         (Ok(CompareTarget::Version), _) => version.version.cmp(&0),

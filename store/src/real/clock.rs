@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_clocks_are_one() {
+    fn clock_instances_agree() {
         let (one, other) = (RealClock::new(), RealClock::new());
         for _ in 0..1_000 {
             let before = one.monotonic();

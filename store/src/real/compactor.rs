@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_is_kept_for_its_time() {
+    fn periodic_compaction_keeps_revisions_for_retention_time() {
         let mut past = RevisionTimeline::default();
         let kept = Retention::Time(Duration::from_secs(10));
         let due: Vec<_> = (0..6_u64)
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_revisions_are_kept() {
+    fn revision_compaction_keeps_configured_count() {
         let mut past = RevisionTimeline::default();
         let mut due = |revision| past.due(Retention::Revisions(1000), Duration::ZERO, revision);
         assert_eq!(

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_not_taken_for_those_of_etcd() {
+    fn unrelated_files_are_not_detected_as_etcd_data() {
         for file in ["wal/0000000000000001.wal", "member/identity", "lost+found/x", "a-b.wal"] {
             assert_eq!(found_with(file), None, "{file}");
         }

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_library_repeats_itself_only_at_debug_level() {
+    fn repeated_library_messages_are_limited_except_at_debug_level() {
         let emit = || (0..50).for_each(|_| tracing::warn!(target: "h2::proto", "a stream failed"));
         assert!((1..5).contains(&logged(Logging::default(), emit).len()));
         assert_eq!(logged(Logging::default().level(LogLevel::Debug), emit).len(), 50);

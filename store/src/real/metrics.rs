@@ -13,7 +13,7 @@ use crate::metrics::{VALID, collect_all, counter, gauge};
 use crate::wal;
 
 /// Returns the options of a histogram whose buckets double in size. etcd's histograms have the same buckets.
-fn doubling(name: &str, help: &str, first: f64, count: usize) -> HistogramOpts {
+fn exponential_histogram(name: &str, help: &str, first: f64, count: usize) -> HistogramOpts {
     HistogramOpts::new(name, help).buckets(exponential_buckets(first, 2.0, count).expect(VALID))
 }
 
@@ -26,7 +26,7 @@ pub(super) struct DiskMetrics {
 
 impl DiskMetrics {
     pub fn new() -> Self {
-        let histogram = |name, help| Histogram::with_opts(doubling(name, help, 0.001, 14)).expect(VALID);
+        let histogram = |name, help| Histogram::with_opts(exponential_histogram(name, help, 0.001, 14)).expect(VALID);
         Self {
             log: histogram(
                 "etcd_disk_wal_fsync_duration_seconds",
@@ -75,7 +75,7 @@ pub(super) struct PeerMetrics {
 impl NetworkMetrics {
     pub fn new() -> Self {
         let counters = |name, help, label| IntCounterVec::new(Opts::new(name, help), &[label]).expect(VALID);
-        let round_trip = doubling(
+        let round_trip = exponential_histogram(
             "etcd_network_peer_round_trip_time_seconds",
             "Time until another member responds to a probe.",
             0.0001,

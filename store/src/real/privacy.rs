@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_is_private_and_what_was_open_is_tightened() {
+    fn new_and_existing_files_get_private_permissions() {
         let root = tempfile::tempdir().expect("a folder");
         let data = root.path().join("above/data");
         create_dir(&data).expect("is made");
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_holds_more_is_left_to_its_user() {
+    fn directory_with_unrelated_files_keeps_its_permissions() {
         let root = tempfile::tempdir().expect("a folder");
         fs::set_permissions(root.path(), Permissions::from_mode(0o755)).expect("is set");
         fs::write(root.path().join("thesis.tex"), "x").expect("is written");

@@ -113,7 +113,8 @@ async fn serve_until(
         })?),
     };
     let disk = AnyDisk::new(config.disk, config.data_dir.clone());
-    let Some((identity, neighbours)) = identify(&config, &disk, tls.dialer.as_ref(), shutdown.as_mut()).await? else {
+    let Some((identity, neighbours)) = resolve_identity(&config, &disk, tls.dialer.as_ref(), shutdown.as_mut()).await?
+    else {
         return Ok(());
     };
     let own = identity.member;
@@ -216,7 +217,7 @@ async fn serve_until(
         }
         never = report_quorum(&node, &env, Duration::from_millis(config.heartbeat_ms)) => match never {},
         never = report_peer_urls(&node, &config) => match never {},
-        never = announce(&config, &node, options.notifies_systemd) => match never {},
+        never = report_readiness(&config, &node, options.notifies_systemd) => match never {},
         why = node.failed() => {
             if why == REMOVED {
                 tracing::warn!("{}: {REMOVED}", config.name);
@@ -240,7 +241,7 @@ async fn serve_until(
 }
 
 /// Reports what the member waits for, and when it is ready. Never returns.
-async fn announce(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: bool) -> Infallible {
+async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: bool) -> Infallible {
     let mut reported = None;
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
@@ -273,7 +274,7 @@ async fn announce(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: b
 }
 
 /// Returns this member's identity, and the other members if it joins. Returns `None` if it was shut down before.
-async fn identify(
+async fn resolve_identity(
     config: &NodeConfig,
     disk: &AnyDisk,
     dialer: Option<&TlsDialer>,
@@ -335,7 +336,7 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
                     "{url} knows no member that is reached at {}; add it first (member add)",
                     config.advertise_peer_urls.join(",")
                 ),
-                Err(why) => why,
+                Err(error) => error.to_string(),
             };
             if reported.insert(why.clone()) {
                 tracing::warn!("{} waits to join: {why}", config.name);
@@ -447,7 +448,7 @@ impl Tls {
         let acceptor = |side: Side, files: &TlsFiles, folder: &str, listen: &[&[String]], advertised: &[String]| {
             let urls: Vec<String> = listen.iter().copied().flatten().cloned().collect();
             let (secure, open): (Vec<_>, Vec<_>) = urls.iter().cloned().partition(|url| is_secure(url));
-            if files.names_any() && !open.is_empty() {
+            if files.has_certificates() && !open.is_empty() {
                 tracing::warn!(
                     "certificates have no effect on URLs that begin with http: {}",
                     open.join(",")
@@ -511,7 +512,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_used_by_one_node_whatever_is_deleted_in_it() {
+    fn directory_lock_survives_file_deletion() {
         let folder = tempfile::tempdir().expect("a folder");
         let locks = lock_data_dir(folder.path()).expect("nobody uses it");
         for _ in 0..2 {

@@ -126,7 +126,7 @@ struct PeerService<A> {
 }
 
 impl<A> PeerService<A> {
-    fn is_meant(&self, to: u64) -> Result<(), Status> {
+    fn check_recipient(&self, to: u64) -> Result<(), Status> {
         if to == self.own.0 {
             return Ok(());
         }
@@ -147,7 +147,7 @@ impl<A: CallHandler> Peer for PeerService<A> {
         // A joining member knows no ids.
         let is_open = to == 0 && (method == GREETING || method == JOIN);
         if !is_open {
-            self.is_meant(to)?;
+            self.check_recipient(to)?;
         }
         if method == GREETING {
             return Ok(Response::new(PeerReply { body: Bytes::new() }));
@@ -173,7 +173,7 @@ impl<A: CallHandler> Peer for PeerService<A> {
         let Some(PeerMessage { from, to, method, .. }) = incoming.message().await? else {
             return Err(Status::failed_precondition("the stream names no method"));
         };
-        self.is_meant(to)?;
+        self.check_recipient(to)?;
         if method == CALL_STREAM || !self.answers.accepts(&method) {
             let why = format!("no streams of {method:?} are served here");
             return Err(Status::failed_precondition(why));

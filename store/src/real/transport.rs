@@ -200,7 +200,7 @@ impl LocalMember {
             let call = self.message(to, method, body);
             return match self.wait(peer, &connection, deadline, calls.call(call)).await {
                 Some(Ok(answer)) => {
-                    connection.has_answered();
+                    connection.record_response();
                     answer
                 }
                 Some(Err(broken)) => {
@@ -215,17 +215,17 @@ impl LocalMember {
         // Boxed, because it is much larger than the future of a short call.
         match Box::pin(self.wait(peer, &connection, deadline, client.call(request))).await {
             Some(Ok(reply)) => {
-                connection.has_answered();
+                connection.record_response();
                 Ok(reply.into_inner().body)
             }
             Some(Err(status)) => match status.code() {
                 // The other member's server sends this code, see `PeerService`.
                 Code::FailedPrecondition => {
-                    connection.has_answered();
+                    connection.record_response();
                     Err(CallError::Refused(status.message().to_owned()))
                 }
                 Code::Aborted => {
-                    connection.has_answered();
+                    connection.record_response();
                     Err(CallError::TimedOut(status.message().to_owned()))
                 }
                 _ => {
@@ -480,18 +480,50 @@ impl Peer {
     }
 }
 
+/// A failure to connect to a member, to probe it, or to join through it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LinkError {
+    #[error("{url}: {reason}")]
+    Failed { url: String, reason: String },
+    #[error("{url} did not respond within {within:?}")]
+    TimedOut { url: String, within: Duration },
+    #[error("{0}")]
+    Greeting(String),
+    #[error("{0}")]
+    MalformedResponse(String),
+}
+
+impl LinkError {
+    fn failed(url: &str, reason: impl ToString) -> Self {
+        Self::Failed {
+            url: url.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
 impl Connection {
     /// Exchanges a greeting as a short call, or else with gRPC.
-    async fn greet(&self, own: &LocalMember, member: MemberId, calls: Option<&CallConnection>) -> Result<(), String> {
+    async fn greet(
+        &self,
+        own: &LocalMember,
+        member: MemberId,
+        calls: Option<&CallConnection>,
+    ) -> Result<(), LinkError> {
         let Some(calls) = calls else {
             let response = self.client.clone().call(own.call(member, GREETING, Bytes::new())).await;
-            return response.map(drop).map_err(|status| status.message().to_owned());
+            return response
+                .map(drop)
+                .map_err(|status| LinkError::Greeting(status.message().to_owned()));
         };
         let response = calls.call(own.message(member, GREETING, Bytes::new())).await;
-        response.flatten().map(drop).map_err(|error| error.to_string())
+        response
+            .flatten()
+            .map(drop)
+            .map_err(|error| LinkError::Greeting(error.to_string()))
     }
 
-    fn has_answered(&self) {
+    fn record_response(&self) {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
@@ -514,7 +546,7 @@ async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue
     };
     tokio::select! {
         _ = connecting => {}
-        () = connect_patiently(&own, &peer) => {}
+        () = connect_with_growing_timeout(&own, &peer) => {}
         () = readers.serve(ask_read_index) => {}
     }
 }
@@ -553,7 +585,7 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
                     peer.link.send_modify(|link| {
                         if let LinkState::Down { failures, why } = link {
                             *failures += 1;
-                            *why = reason.as_str().into();
+                            *why = reason.to_string().into();
                         }
                     });
                 }
@@ -565,7 +597,7 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
 
 /// Tries to connect with growing timeouts, while the attempts of [`keep_connected`] fail. Those stay short so that they
 /// notice the end of a partition at once, but on a slow link they never succeed.
-async fn connect_patiently(own: &LocalMember, peer: &Peer) {
+async fn connect_with_growing_timeout(own: &LocalMember, peer: &Peer) {
     let mut link = peer.link.subscribe();
     let is_failing = |link: &LinkState| matches!(link, LinkState::Down { failures: 1.., .. });
     while link.wait_for(is_failing).await.is_ok() {
@@ -602,11 +634,11 @@ async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>, cal
         let probe_timeout = 6 * own.silence;
         match timeout(probe_timeout, connection.greet(own, peer.member, calls)).await {
             Ok(Ok(())) => {
-                connection.has_answered();
+                connection.record_response();
                 connection.round_trip_us.store(micros_since(began), Ordering::Relaxed);
                 peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
             }
-            Ok(Err(why)) => return peer.drop_connection(connection, &why),
+            Ok(Err(error)) => return peer.drop_connection(connection, &error.to_string()),
             Err(_) if connection.silent_for() >= probe_timeout => {
                 return peer.drop_connection(connection, "it did not respond to a probe");
             }
@@ -622,10 +654,10 @@ fn micros_since(began: Instant) -> u64 {
 
 /// Dials and exchanges a greeting, which proves that the connection reaches the member and not only a proxy. Each of the
 /// two connections may take `within`.
-async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duration) -> Result<Connection, String> {
+async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duration) -> Result<Connection, LinkError> {
     let began = Instant::now();
     let endpoint = Endpoint::from_shared(url.to_owned())
-        .map_err(|error| format!("{url}: {error}"))?
+        .map_err(|error| LinkError::failed(url, error))?
         .connect_timeout(within)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES * 2)
@@ -635,7 +667,7 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
         if let Some(dialer) = dialer {
             dialer.tell(url, error);
         }
-        explain(error_chain(error))
+        explain_etcd_peer_error(error_chain(error))
     };
     let greet = async {
         let channel = match dialer {
@@ -659,16 +691,19 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
         client.call(greeting).await.map_err(|status| failed(&status))?;
         Ok(client)
     };
-    let too_slow = |_| format!("{url} did not respond within {within:?}");
+    let too_slow = |_| LinkError::TimedOut {
+        url: url.to_owned(),
+        within,
+    };
     let client = timeout(within, greet).await.map_err(too_slow)?;
     let round_trip_us = AtomicU64::new(micros_since(began));
-    let client = client.map_err(|error: String| format!("{url}: {error}"))?;
+    let client = client.map_err(|error: String| LinkError::failed(url, error))?;
     // A joining member only asks one question.
     let calls = if member == MemberId(0) {
         None
     } else {
         let opened = timeout(within, open_calls(url, dialer)).await.map_err(too_slow)?;
-        opened.map_err(|error| format!("{url}: {}", failed(&error)))?
+        opened.map_err(|error| LinkError::failed(url, failed(&error)))?
     };
     Ok(Connection {
         client,
@@ -692,7 +727,7 @@ async fn open_calls(url: &str, dialer: Option<&TlsDialer>) -> io::Result<Option<
 
 /// Replaces the errors that etcd's peer port causes with an explanation. Depending on its version, etcd
 /// responds in HTTP/1, whose first bytes look like an oversized HTTP/2 frame, or it does not know the service.
-fn explain(error: String) -> String {
+fn explain_etcd_peer_error(error: String) -> String {
     let symptoms = ["FRAME_SIZE_ERROR", "frame with invalid size", "unknown service"];
     if symptoms.iter().any(|symptom| error.contains(symptom)) {
         return "this looks like an etcd member, and a cluster cannot mix etcd with this store; migrate with a snapshot \
@@ -734,7 +769,7 @@ pub(super) async fn ask_to_join(
     peer_urls: &[String],
     within: Duration,
     dialer: Option<TlsDialer>,
-) -> Result<(JoinResponse, PeerAddresses), String> {
+) -> Result<(JoinResponse, PeerAddresses), LinkError> {
     let joiner = LocalMember {
         member: MemberId(0),
         incarnation: 0,
@@ -746,8 +781,12 @@ pub(super) async fn ask_to_join(
     let question = joiner.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
     let mut client = connection.client.clone();
     let answer = timeout(within, client.call(question)).await;
-    let answer = answer.map_err(|_| format!("{url} did not respond within {within:?}"))?;
-    let answer = answer.map_err(|status| format!("{url}: {}", status.message()))?;
+    let answer = answer.map_err(|_| LinkError::TimedOut {
+        url: url.to_owned(),
+        within,
+    })?;
+    let answer = answer.map_err(|status| LinkError::failed(url, status.message()))?;
     let body = answer.into_inner().body;
-    Ok((wire::decode_join_response(&body)?, wire::read_neighbours(&body)))
+    let response = wire::decode_join_response(&body).map_err(LinkError::MalformedResponse)?;
+    Ok((response, wire::read_neighbours(&body)))
 }

@@ -147,7 +147,10 @@ impl<C: Consensus> ClaimService<C> {
     /// # Errors
     /// There is no leader; there is no response in time.
     pub async fn leader(&self, context: Context, request: LeaderRequest) -> Result<LeaderResponse, ApiError> {
-        let response = self.kv.range(context, oldest(&below(&request.name), 0)).await?;
+        let response = self
+            .kv
+            .range(context, oldest_key_request(&key_prefix(&request.name), 0))
+            .await?;
         let kv = response.kvs.into_iter().next();
         let kv = kv.ok_or_else(|| ApiError::new(Code::Unknown, "election: no leader"))?;
         Ok(LeaderResponse {
@@ -162,7 +165,7 @@ impl<C: Consensus> ClaimService<C> {
         caller: Caller,
         request: &LeaderRequest,
     ) -> impl Stream<Item = Result<LeaderResponse, ApiError>> + Send + use<C> {
-        let range = oldest(&below(&request.name), 0);
+        let range = oldest_key_request(&key_prefix(&request.name), 0);
         stream::try_unfold((self, range, None), move |(service, range, mut delivered)| async move {
             // The first read is linearizable, later ones follow this member's state.
             let mut response = match delivered {
@@ -215,7 +218,7 @@ impl<C: Consensus> ClaimService<C> {
                 }
             };
             let ended = {
-                let held = pin!(service.hold(&claim, value, lease == 0));
+                let held = pin!(service.wait_for_ownership(&claim, value, lease == 0));
                 let gone = pin!(sender.closed());
                 match select(held, gone).await {
                     Either::Left((ended, _)) => Some(ended),
@@ -243,7 +246,7 @@ impl<C: Consensus> ClaimService<C> {
         } else {
             lease
         };
-        let prefix = below(&name);
+        let prefix = key_prefix(&name);
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
         let leader = LeaderKey {
             name,
@@ -262,7 +265,7 @@ impl<C: Consensus> ClaimService<C> {
         };
         let response = self.kv.txn(Context::of(caller), request).await?;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let existing = first(response);
+        let existing = first_key_read(response);
         Ok(Claim {
             prefix,
             key,
@@ -274,13 +277,18 @@ impl<C: Consensus> ClaimService<C> {
     }
 
     /// Waits until no older key is left.
-    async fn hold(&self, claim: &Claim, value: Bytes, renews: bool) -> Result<Option<ResponseHeader>, ApiError> {
+    async fn wait_for_ownership(
+        &self,
+        claim: &Claim,
+        value: Bytes,
+        renews: bool,
+    ) -> Result<Option<ResponseHeader>, ApiError> {
         if claim.found.as_ref().is_some_and(|found| *found != value) {
             let leader = claim.leader();
             self.while_leading(Context::of(claim.caller), &leader, put(&leader, value))
                 .await?;
         }
-        let older = oldest(&claim.prefix, claim.created - 1);
+        let older = oldest_key_request(&claim.prefix, claim.created - 1);
         let mut renewal = pin!(self.renew(claim, renews));
         // From then on this member's state contains every older key.
         self.consensus.revised(Revision(claim.created - 1)).await;
@@ -368,12 +376,12 @@ fn missing_leader() -> ApiError {
 }
 
 /// Returns the prefix of a claim's keys: the name and a slash.
-fn below(name: &Bytes) -> Bytes {
+fn key_prefix(name: &Bytes) -> Bytes {
     [&name[..], b"/"].concat().into()
 }
 
 /// Requests the oldest key with a prefix that was created up to a revision; 0 for any.
-fn oldest(prefix: &Bytes, created_max: i64) -> RangeRequest {
+fn oldest_key_request(prefix: &Bytes, created_max: i64) -> RangeRequest {
     let mut range_end = prefix.to_vec();
     // The prefix ends with a slash.
     *range_end.last_mut().expect("a prefix has a slash") += 1;
@@ -419,7 +427,7 @@ fn delete(key: &Bytes) -> RequestOp {
 }
 
 /// Returns the first key that a transaction has read.
-fn first(response: TxnResponse) -> Option<KeyValue> {
+fn first_key_read(response: TxnResponse) -> Option<KeyValue> {
     match response.responses.into_iter().next()?.response? {
         response_op::Response::ResponseRange(range) => range.kvs.into_iter().next(),
         _ => None,

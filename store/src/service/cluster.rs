@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_a_host_and_a_port() {
+    fn peer_url_requires_host_and_port() {
         for (url, is_right) in [
             ("http://127.0.0.1:2380", true),
             ("http://[::1]:2380", true),

@@ -39,6 +39,8 @@ impl<C: Consensus> KvService<C> {
     pub async fn range(&self, context: Context, request: RangeRequest) -> Result<RangeResponse, ApiError> {
         validate::range(&request)?;
         let barrier = self.barrier(context, request.serializable).await?;
+
+        // A large read pauses between slices. It starts over if a snapshot has replaced the state meanwhile.
         let (mut response, revision) = loop {
             let mut session = Session::checked(self.state(), |kv| kv.check_range(context.caller, &request))?;
             let response = session.range(&request).await;
@@ -46,6 +48,7 @@ impl<C: Consensus> KvService<C> {
                 break (response?, Revision(session.revision()));
             }
         };
+
         self.consensus.reading(context, barrier, revision).await?;
         header::fill(&self.consensus, &mut response.header);
         Ok(response)
@@ -59,6 +62,7 @@ impl<C: Consensus> KvService<C> {
     pub async fn put(&self, context: Context, request: PutRequest) -> Result<PutResponse, ApiError> {
         validate::put(&request)?;
         self.consensus.request_limits().check_size(&request)?;
+
         match self.propose(context, command::Request::Put(request)).await? {
             Response::Put(mut response) => {
                 header::fill(&self.consensus, &mut response.header);
@@ -79,6 +83,7 @@ impl<C: Consensus> KvService<C> {
     ) -> Result<DeleteRangeResponse, ApiError> {
         validate::delete_range(&request)?;
         self.consensus.request_limits().check_size(&request)?;
+
         match self.propose(context, command::Request::DeleteRange(request)).await? {
             Response::DeleteRange(mut response) => {
                 header::fill(&self.consensus, &mut response.header);
@@ -96,6 +101,7 @@ impl<C: Consensus> KvService<C> {
         // Checked first, since the size bounds the work of the other checks.
         self.consensus.request_limits().check_size(&request)?;
         validate::txn_with_limit(&request, self.consensus.request_limits().txn_operations)?;
+
         let mut response = if kv::is_read_only(&request) {
             self.read_txn(context, &request).await?
         } else {
@@ -108,6 +114,7 @@ impl<C: Consensus> KvService<C> {
                 other => return Err(unexpected(&other)),
             }
         };
+
         header::fill(&self.consensus, &mut response.header);
         Ok(response)
     }
@@ -128,6 +135,8 @@ impl<C: Consensus> KvService<C> {
 
     async fn read_txn(&self, context: Context, request: &TxnRequest) -> Result<TxnResponse, ApiError> {
         let barrier = self.barrier(context, is_serializable(request)).await?;
+
+        // A large read pauses between slices. It starts over if a snapshot has replaced the state meanwhile.
         let (response, revision) = loop {
             let mut session = Session::checked(self.state(), |kv| kv.check_txn(context.caller, request))?;
             let response = session.read_txn(request).await;
@@ -135,6 +144,7 @@ impl<C: Consensus> KvService<C> {
                 break (response?, Revision(session.revision()));
             }
         };
+
         self.consensus.reading(context, barrier, revision).await?;
         Ok(response)
     }
@@ -151,13 +161,16 @@ impl<C: Consensus> KvService<C> {
         if self.consensus.status().is_learner {
             return Err(ApiError::not_supported_for_learner());
         }
+
         self.consensus.read_barrier(context).await.map(Some)
     }
 
+    /// Commits a request through the log, and returns the state machine's response.
     pub(super) async fn propose(&self, context: Context, request: command::Request) -> Result<Response, ApiError> {
         if self.consensus.status().is_learner {
             return Err(ApiError::not_supported_for_learner());
         }
+
         let command = Command {
             operation: context.operation,
             request: Some(request),

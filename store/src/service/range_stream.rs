@@ -105,7 +105,7 @@ impl<C: Consensus> RangeCursor<C> {
         }
         let size = response.encoded_len();
         if let Some(last) = response.kvs.last() {
-            self.request.key = after(&last.key);
+            self.request.key = successor_key(&last.key);
         }
         if size < REQUEST_BYTES_MAX / 2 {
             self.request.limit *= 2;
@@ -131,7 +131,7 @@ fn part(response: RangeResponse) -> RangeStreamResponse {
 }
 
 /// Returns the next key in order.
-fn after(key: &[u8]) -> Bytes {
+fn successor_key(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);
     next.put_u8(0);

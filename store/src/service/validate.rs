@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_keeps_or_gives_but_not_both() {
+    fn put_rejects_value_or_lease_with_its_ignore_flag() {
         let good = PutRequest {
             key: bytes("k"),
             value: bytes("v"),
@@ -385,7 +385,7 @@ mod tests {
 
     /// The cases were tested on etcd 3.4.23.
     #[test]
-    fn a_key_is_changed_once() {
+    fn transaction_rejects_duplicate_key_writes() {
         let twice = Err(ApiError::duplicate_key());
         for (what, operations, expected) in [
             ("nothing", vec![], Ok(())),

@@ -203,9 +203,17 @@ struct Watches<C> {
     ready: VecDeque<WatchResponse>,
 }
 
-/// Returns etcd's reason for canceling a watch: gRPC's text for the whole error.
-fn cancel_reason(ApiError { code, text }: ApiError) -> String {
-    format!("rpc error: code = {code:?} desc = {text}")
+/// The reason for rejecting or canceling a watch. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum CancelReason {
+    #[error("{}", ApiError::compacted().text)]
+    NegativeRevision,
+    #[error("rpc error: code = {:?} desc = {}", .0.code, .0.text)]
+    Denied(ApiError),
+    #[error("mvcc: watcher range is empty")]
+    EmptyRange,
+    #[error("mvcc: duplicate watch ID provided on the WatchStream")]
+    DuplicateId,
 }
 
 fn sleep<C: Consensus>(consensus: &C, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -232,7 +240,7 @@ impl<C: Consensus> Watches<C> {
             // Requests are handled before the client has read all earlier responses.
             while let Some(Some(request)) = requests.as_mut().map(|requests| requests.next().now_or_never()) {
                 match request {
-                    Some(Ok(request)) => self.answer(request),
+                    Some(Ok(request)) => self.handle_request(request),
                     Some(Err(_)) => return None,
                     // The client sends no more requests, but still listens.
                     None => *requests = None,
@@ -243,7 +251,7 @@ impl<C: Consensus> Watches<C> {
             }
             if self.progress_wanted && self.consensus.has_defect(Defect::ProgressAhead) {
                 self.progress_wanted = false;
-                self.tell_progress(NO_WATCH);
+                self.send_progress(NO_WATCH);
                 continue;
             }
             // The planted defect needs a watch that is behind for a while: etcd serves these every 100 ms.
@@ -251,19 +259,19 @@ impl<C: Consensus> Watches<C> {
                 self.consensus.sleep(Duration::from_millis(100)).await;
                 continue;
             }
-            if self.gather().await {
+            if self.read_new_changes().await {
                 continue;
             }
             if std::mem::take(&mut self.progress_wanted) {
-                self.tell_progress(NO_WATCH);
+                self.send_progress(NO_WATCH);
                 continue;
             }
             if std::mem::take(&mut self.period_ended) {
-                self.tell_quiet();
+                self.notify_idle_watches();
                 continue;
             }
             match self.wait(requests).await {
-                WakeReason::Request(Some(Ok(request))) => self.answer(request),
+                WakeReason::Request(Some(Ok(request))) => self.handle_request(request),
                 WakeReason::Request(Some(Err(_))) => return None,
                 WakeReason::Request(None) => *requests = None,
                 WakeReason::Changed => {}
@@ -305,7 +313,7 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
-    fn answer(&mut self, (request, caller): CheckedRequest) {
+    fn handle_request(&mut self, (request, caller): CheckedRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) if self.remove(request.watch_id) => {
@@ -331,7 +339,7 @@ impl<C: Consensus> Watches<C> {
                 let response = WatchResponse {
                     created: true,
                     canceled: true,
-                    cancel_reason: why,
+                    cancel_reason: why.to_string(),
                     ..self.response(NO_WATCH)
                 };
                 self.ready.push_back(response);
@@ -365,7 +373,7 @@ impl<C: Consensus> Watches<C> {
             key,
             range_end: request.range_end,
         };
-        self.look_up();
+        self.skip_unrelated_changes();
         self.subscription.add(id, &watch.key, &watch.range_end);
         // There may be changes of keys that were not watched until now.
         self.has_unread = true;
@@ -378,12 +386,16 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Returns the id of a new watch, or the reason for its refusal.
-    fn check(&mut self, request: &WatchCreateRequest, caller: Option<Result<Caller, ApiError>>) -> Result<i64, String> {
+    fn check(
+        &mut self,
+        request: &WatchCreateRequest,
+        caller: Option<Result<Caller, ApiError>>,
+    ) -> Result<i64, CancelReason> {
         if request.start_revision < 0 {
-            return Err(ApiError::compacted().text);
+            return Err(CancelReason::NegativeRevision);
         }
         if let Some(caller) = caller {
-            self.settings.caller = Some(caller.map_err(cancel_reason)?);
+            self.settings.caller = Some(caller.map_err(CancelReason::Denied)?);
         }
         let key = if request.key.is_empty() {
             &[0_u8][..]
@@ -394,11 +406,11 @@ impl<C: Consensus> Watches<C> {
             .with_state(|kv| self.check_permission(kv, key, &request.range_end))?;
         let is_range = !matches!(request.range_end[..], [] | [0]);
         if is_range && request.key >= request.range_end {
-            return Err("mvcc: watcher range is empty".to_owned());
+            return Err(CancelReason::EmptyRange);
         }
         if request.watch_id != 0 {
             if self.watches.contains_key(&request.watch_id) {
-                return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
+                return Err(CancelReason::DuplicateId);
             }
             return Ok(request.watch_id);
         }
@@ -410,7 +422,7 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Refuses keys that the user may not read.
-    fn check_permission(&self, kv: &Kv, key: &[u8], range_end: &[u8]) -> Result<(), String> {
+    fn check_permission(&self, kv: &Kv, key: &[u8], range_end: &[u8]) -> Result<(), CancelReason> {
         let permitted = match self.settings.caller {
             Some(caller) => kv
                 .auth()
@@ -419,11 +431,11 @@ impl<C: Consensus> Watches<C> {
             None if kv.auth().is_enabled() => Err(ApiError::invalid_auth_token()),
             None => Ok(()),
         };
-        permitted.map_err(cancel_reason)
+        permitted.map_err(CancelReason::Denied)
     }
 
     /// Cancels the watches of keys that the user may not read any more.
-    fn check_again(&mut self) {
+    fn recheck_permissions(&mut self) {
         let consensus = self.consensus.clone();
         let (users, refused) = consensus.with_state(|kv| {
             let refused = self.watches.iter().filter_map(|(id, watch)| {
@@ -437,7 +449,7 @@ impl<C: Consensus> Watches<C> {
             self.remove(id);
             let response = WatchResponse {
                 canceled: true,
-                cancel_reason: why,
+                cancel_reason: why.to_string(),
                 ..self.response(id)
             };
             self.ready.push_back(response);
@@ -455,7 +467,7 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Skips changes that do not concern this stream.
-    fn look_up(&mut self) {
+    fn skip_unrelated_changes(&mut self) {
         let news = self.subscription.news();
         if !self.has_unread {
             self.has_unread = news.changed.is_some();
@@ -468,17 +480,17 @@ impl<C: Consensus> Watches<C> {
     /// Makes the stream read up to the newest revision, which a progress notification must carry.
     fn read_up_to_now(&mut self) {
         // Without this, the stream would read the changes that did not concern it, and those may be compacted.
-        self.look_up();
+        self.skip_unrelated_changes();
         self.has_unread = true;
     }
 
     /// Reads the changes since the last call. Returns whether there were any.
-    async fn gather(&mut self) -> bool {
+    async fn read_new_changes(&mut self) -> bool {
         if let Some(id) = self.behind.pop() {
             self.catch_up(id).await;
             return true;
         }
-        self.look_up();
+        self.skip_unrelated_changes();
         if !self.has_unread {
             return false;
         }
@@ -496,7 +508,7 @@ impl<C: Consensus> Watches<C> {
                 self.has_unread = false;
                 return false;
             }
-            Read::UsersChanged => self.check_again(),
+            Read::UsersChanged => self.recheck_permissions(),
             Read::Events(to, events) => {
                 self.delivered = to;
                 for (id, events) in events {
@@ -527,7 +539,7 @@ impl<C: Consensus> Watches<C> {
         let (to, mut events) = match read_events(&self.consensus, &self.watches, self.users, revisions, find).await {
             Read::UsersChanged => {
                 self.behind.push(id);
-                return self.check_again();
+                return self.recheck_permissions();
             }
             Read::Compacted(compacted) => return self.cancel_compacted(id, compacted),
             Read::Nothing => (self.delivered, BTreeMap::new()),
@@ -582,7 +594,7 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Sends a progress notification to watches that have had no event for a while.
-    fn tell_quiet(&mut self) {
+    fn notify_idle_watches(&mut self) {
         let delivered = self.delivered;
         let wanting = self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress);
         let quiet = wanting.filter_map(|(id, watch)| {
@@ -590,12 +602,12 @@ impl<C: Consensus> Watches<C> {
             (was_quiet && watch.next <= delivered + 1).then_some(*id)
         });
         for id in quiet.collect::<Vec<_>>() {
-            self.tell_progress(id);
+            self.send_progress(id);
         }
     }
 
     /// Reports that there are no other events up to this revision. All of them have been sent before.
-    fn tell_progress(&mut self, id: i64) {
+    fn send_progress(&mut self, id: i64) {
         // A watch that begins in the future would take the revision for one that it has seen.
         if id == NO_WATCH && self.watches.values().any(|watch| watch.next > self.delivered + 1) {
             return;

@@ -8,6 +8,12 @@
 //! the batch, or whole sectors of it. Both marks exist so that a single flipped bit is never mistaken for that: a
 //! missing mark is `00`, which is eight flips away. A batch is written only after the previous one is durable, so a bad
 //! batch followed by a good one is damage, not a torn write.
+//!
+//! ```text
+//! head | batch 1 | batch 2 | 0000000 | 000    intact
+//! head | batch 1 | bat0000 | 0000000 | 000    torn write: batch 2 is dropped
+//! head | batch 1 | bat0000 | batch 3 | 000    damage: batch 2 was durable, so recovery fails
+//! ```
 
 use super::Record;
 
@@ -64,6 +70,7 @@ pub fn read_segment_head(bytes: &[u8]) -> Head {
     if head[7] != MAGIC[7] {
         return Head::Version(head[7]);
     }
+
     Head::Valid {
         segment: u64_at(head, 8),
         first_batch: u64_at(head, 16),
@@ -82,6 +89,7 @@ pub fn end_batch(out: &mut Vec<u8>, start: usize, number: u64) {
     out.push(END_MARK);
     let length = out.len() - start - BATCH_HEAD_BYTES;
     let length = u32::try_from(length).unwrap_or_else(|_| panic!("a batch of {length} bytes"));
+
     let head = &mut out[start..start + BATCH_HEAD_BYTES];
     head[..4].copy_from_slice(&BATCH_MAGIC);
     head[4..8].copy_from_slice(&length.to_le_bytes());
@@ -134,14 +142,14 @@ pub struct Damage {
 /// Reads the batches of a segment (`bytes` is the whole file). A torn batch is accepted only if `last` says that no
 /// segment follows.
 pub fn scan(bytes: &[u8], first_batch: u64, last: bool) -> Result<Scan, Damage> {
-    let (scan, damage) = walk(bytes, first_batch, last);
+    let (scan, damage) = scan_batches(bytes, first_batch, last);
     damage.map_or(Ok(scan), Err)
 }
 
 /// Like [`scan`], but treats damage and everything after it as a torn write. Recovery does that only with the planted
 /// defect `recovery-stops-at-corruption`.
 pub fn scan_up_to_damage(bytes: &[u8], first_batch: u64) -> Scan {
-    let (mut scan, damage) = walk(bytes, first_batch, true);
+    let (mut scan, damage) = scan_batches(bytes, first_batch, true);
     scan.torn |= damage.is_some();
     scan
 }
@@ -151,6 +159,7 @@ pub fn accept_torn(bytes: &[u8], scan: &mut Scan) {
     let Some((_, length)) = batch_at(bytes, scan.end) else {
         return;
     };
+
     let body = scan.end + BATCH_HEAD_BYTES;
     let end = bytes.len().min(body + length);
     let mut at = body;
@@ -158,6 +167,7 @@ pub fn accept_torn(bytes: &[u8], scan: &mut Scan) {
         scan.records.push((at, record));
         at += length;
     }
+
     scan.starts.push(scan.end);
     scan.end = end;
     scan.torn = false;
@@ -165,7 +175,7 @@ pub fn accept_torn(bytes: &[u8], scan: &mut Scan) {
 }
 
 /// Reads batches up to the end, or up to the damage.
-fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
+fn scan_batches(bytes: &[u8], first_batch: u64, is_last_segment: bool) -> (Scan, Option<Damage>) {
     let mut scan = Scan {
         records: Vec::new(),
         end: SEGMENT_HEAD_BYTES,
@@ -173,6 +183,7 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
         torn: false,
         starts: Vec::new(),
     };
+
     // Searches for the end of the data once, instead of once per batch.
     let data_end = data_end(bytes);
     while scan.end < data_end {
@@ -181,7 +192,7 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
             Some((number, length)) if number == scan.next_batch => {
                 let body = start + BATCH_HEAD_BYTES;
                 let end = body + length;
-                let read = scan.records.len();
+                let records_before = scan.records.len();
                 match add_records(bytes, body, end, &mut scan.records) {
                     Ok(()) => {
                         scan.starts.push(start);
@@ -189,10 +200,11 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
                         scan.next_batch += 1;
                     }
                     Err(damage) => {
-                        scan.records.truncate(read);
+                        // A batch is atomic, so drop the records that were read before the damage.
+                        scan.records.truncate(records_before);
                         // Only the final write can be torn. A bad batch before a valid one was durable, so it is
                         // damage.
-                        if last && !batch_follows(bytes, end, number) && may_be_torn(bytes, body, end) {
+                        if is_last_segment && !batch_follows(bytes, end, number) && may_be_torn(bytes, body, end) {
                             scan.torn = true;
                             break;
                         }
@@ -205,8 +217,9 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
                 return (scan, Some(Damage { offset: start, what }));
             }
             None => {
-                let cut = may_be_torn(bytes, start, start + BATCH_HEAD_BYTES);
-                if last && cut && !batch_follows(bytes, start + 1, scan.next_batch) {
+                // Without a valid head the batch's length is unknown, so a later batch may begin at any byte.
+                let looks_torn = may_be_torn(bytes, start, start + BATCH_HEAD_BYTES);
+                if is_last_segment && looks_torn && !batch_follows(bytes, start + 1, scan.next_batch) {
                     scan.torn = true;
                     break;
                 }
@@ -215,6 +228,7 @@ fn walk(bytes: &[u8], first_batch: u64, last: bool) -> (Scan, Option<Damage>) {
             }
         }
     }
+
     (scan, None)
 }
 
@@ -232,8 +246,9 @@ fn data_end(bytes: &[u8]) -> usize {
 /// Returns the number and length of the batch whose head is at `start`.
 fn batch_at(bytes: &[u8], start: usize) -> Option<(u64, usize)> {
     let head = bytes.get(start..)?.first_chunk::<BATCH_HEAD_BYTES>()?;
-    let good = head[..4] == BATCH_MAGIC && head[20..] == HEAD_MARK && u32_at(head, 16) == crc32c::crc32c(&head[..16]);
-    good.then(|| (u64_at(head, 8), u32_at(head, 4) as usize))
+    let is_valid =
+        head[..4] == BATCH_MAGIC && head[20..] == HEAD_MARK && u32_at(head, 16) == crc32c::crc32c(&head[..16]);
+    is_valid.then(|| (u64_at(head, 8), u32_at(head, 4) as usize))
 }
 
 /// Reads the records between `body` and the end mark before `end`.
@@ -241,12 +256,14 @@ fn add_records(bytes: &[u8], body: usize, end: usize, records: &mut Vec<(usize, 
     let damage = |offset, what| Damage { offset, what };
     let content = bytes.get(body..end).ok_or(damage(body, "a batch is cut"))?;
     let (&mark, content) = content.split_last().ok_or(damage(body, "a batch has no end mark"))?;
+
     let mut at = 0;
     while at < content.len() {
         let (record, length) = Record::decode(&content[at..]).map_err(|what| damage(body + at, what))?;
         records.push((body + at, record));
         at += length;
     }
+
     if mark != END_MARK {
         return Err(damage(end - 1, "the end mark of a batch is wrong"));
     }
@@ -259,6 +276,7 @@ fn may_be_torn(bytes: &[u8], start: usize, end: usize) -> bool {
     if bytes.len() < end || bytes[end - 1] == 0 {
         return true;
     }
+
     let mut from = start;
     while from < end {
         let to = end.min((from / SECTOR_BYTES + 1) * SECTOR_BYTES);

@@ -18,6 +18,7 @@
 //! Limitation: the log cannot tell that its own end is missing, whether sectors of the last batch or the last segment.
 //! The watermark outside of it can (`crate::folder`). Snapshots are separate files ([`snapshot`]).
 
+mod batch_effects;
 pub mod frame;
 mod reader;
 pub mod record;

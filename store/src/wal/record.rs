@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_reads_back() {
+    fn every_record_kind_round_trips() {
         let ballot = Ballot {
             term: Term(3),
             voted_for: MemberId(u64::MAX),

@@ -3,6 +3,14 @@
 //! Recovery is a fold: [`LogImage::apply`] is called with each record in the order in which it was written, and the
 //! result is what the node knew at its last sync. The writer runs the same fold, so the state at the start of a segment
 //! is what recovery would find.
+//!
+//! ```text
+//! record             entries afterward
+//! entries 0, 1, 2    0 1 2
+//! truncate after 1   0 1
+//! entry 2'           0 1 2'
+//! purge up to 0      1 2'
+//! ```
 
 use std::collections::VecDeque;
 
@@ -72,6 +80,7 @@ impl LogImage {
                 {
                     self.entries.pop_back();
                 }
+
                 let kept = self.entries.back().map(|entry| entry.position);
                 if kept.is_some() && kept != after {
                     return Err(format!("truncation to {after:?} leaves {kept:?}"));
@@ -86,6 +95,7 @@ impl LogImage {
                 {
                     self.entries.pop_front();
                 }
+
                 self.purged = Some(upto);
                 if self.last.is_none_or(|last| last.index < upto.index) {
                     self.last = Some(upto);
@@ -105,6 +115,7 @@ impl LogImage {
                         self.state()
                     ));
                 }
+
                 self.vote = vote;
                 self.committed = committed;
                 self.purged = purged;
@@ -117,7 +128,7 @@ impl LogImage {
 
 impl LogImage {
     /// Like [`LogImage::apply`], for a node with planted defects.
-    fn apply_with(&mut self, record: Record, defects: &Defects) -> Result<(), String> {
+    fn apply_with_defects(&mut self, record: Record, defects: &Defects) -> Result<(), String> {
         match record {
             Record::Entry(entry) if defects.contains(&Defect::TruncationNotLogged) => self.replace(entry),
             Record::Entry(entry) if defects.contains(&Defect::TornRecordAccepted) => self.append_unchecked(entry),
@@ -202,8 +213,8 @@ pub(super) fn path_of(segment: u64) -> String {
     format!("{FOLDER}/{segment:016x}.wal")
 }
 
-/// Reads all segments and removes what a crash left incomplete. Changes nothing if the log ends before the batch that
-/// was `reached` once, or has another batch in its place.
+/// Reads all segments and removes what a crash left incomplete. Changes nothing if the log ends before the watermark's
+/// batch (`reached`), or has another batch in its place.
 pub(super) async fn recover<E: Env>(
     env: &E,
     defects: &Defects,
@@ -214,6 +225,7 @@ pub(super) async fn recover<E: Env>(
         .await
         .map_err(|e| WalError::io("create", FOLDER, &e))?;
     let mut numbers = segment_numbers(disk).await?;
+
     let mut recovered = RecoveredLog {
         image: LogImage::default(),
         segments: Vec::new(),
@@ -221,15 +233,17 @@ pub(super) async fn recover<E: Env>(
         next_batch: 1,
         mark: 0,
     };
-    let unfinished = take_unfinished(disk, &mut numbers).await?;
+    let torn_segment = pop_torn_segment(disk, &mut numbers).await?;
+
     let last = numbers.last().copied();
-    let short = |found| WalError::Short {
+    let too_short = |found| WalError::Short {
         found,
         reached: reached.batch,
     };
     if last.is_none() && reached.batch > 0 {
-        return Err(short(0));
+        return Err(too_short(0));
     }
+
     for (index, &number) in numbers.iter().enumerate() {
         let path = path_of(number);
         let corrupt = |offset: usize, what: String| WalError::Corrupt {
@@ -240,12 +254,15 @@ pub(super) async fn recover<E: Env>(
         if index > 0 && number != numbers[index - 1] + 1 {
             return Err(corrupt(0, format!("segment {:x} before it is missing", number - 1)));
         }
+
         let is_last = last == Some(number);
         let file = disk
             .open(&path, OpenMode::Write)
             .await
             .map_err(|e| WalError::io("open", &path, &e))?;
         let bytes = read_all(&file, &path).await?;
+
+        // The head must match the file's name, and continue the batch numbers of the previous segment.
         match frame::read_segment_head(&bytes) {
             Head::Valid { segment, first_batch } => {
                 if segment != number {
@@ -266,15 +283,17 @@ pub(super) async fn recover<E: Env>(
             }
             Head::Invalid => return Err(corrupt(0, "the head of the segment is wrong".to_owned())),
         }
+
         let mut scan = frame::scan(&bytes, recovered.next_batch, is_last);
         if is_last && !defects.is_empty() {
             scan = apply_planted_defects(scan, &bytes, recovered.next_batch, defects);
         }
         let scan = scan.map_err(|damage| corrupt(damage.offset, damage.what.to_owned()))?;
+
         let found = scan.next_batch - 1;
         // The watermark proves that this batch was durable, so its absence is data loss and not a torn write.
         if is_last && found < reached.batch {
-            return Err(short(found));
+            return Err(too_short(found));
         }
         if scan
             .mark(&bytes, reached.batch)
@@ -283,14 +302,18 @@ pub(super) async fn recover<E: Env>(
             let what = "it has another batch in the place of the last one that was durable: the log is an older copy";
             return Err(corrupt(0, what.to_owned()));
         }
+
         // A new segment may hold no batch yet; the last one is then in the segment before.
         if let Some(mark) = scan.mark(&bytes, found) {
             recovered.mark = mark;
         }
+
         let size = bytes.len() as u64;
         // A segment is large, and the next steps wait for the disk.
         drop(bytes);
         recovered.next_batch = scan.next_batch;
+
+        // Replay the segment's records.
         let mut segment = Segment {
             number,
             index_max: None,
@@ -303,11 +326,13 @@ pub(super) async fn recover<E: Env>(
             let applied = if defects.is_empty() {
                 recovered.image.apply(record)
             } else {
-                recovered.image.apply_with(record, defects)
+                recovered.image.apply_with_defects(record, defects)
             };
             applied.map_err(|what| corrupt(offset, what))?;
         }
         recovered.segments.push(segment);
+
+        // The writer continues in the last segment, after its last complete batch.
         if is_last {
             let end = scan.end as u64;
             if scan.torn {
@@ -322,8 +347,9 @@ pub(super) async fn recover<E: Env>(
                     .await
                     .map_err(|e| WalError::io("cut the torn end of", &path, &e))?;
             }
+
             // The previous process may have died before its sync, while the system still shows what it wrote. That must
-            // be made durable now, or this member would report entries that the next power loss takes.
+            // be made durable now, or this member would report entries that the next power failure loses.
             if !scan.torn {
                 file.sync_data().await.map_err(|e| WalError::io("sync", &path, &e))?;
             }
@@ -333,12 +359,16 @@ pub(super) async fn recover<E: Env>(
             recovered.active = Some((file, size.max(end), end));
         }
     }
+
+    // This check needs the whole log: the purge that explains a missing prefix may be in any segment.
     if let Some(what) = recovered.image.missing_prefix() {
         let first = numbers.first().copied().unwrap_or_default();
         let path = path_of(first);
         return Err(WalError::Corrupt { path, offset: 0, what });
     }
-    if let Some(path) = unfinished {
+
+    // The torn segment is deleted only now that the rest of the log is known to be valid.
+    if let Some(path) = torn_segment {
         let remove = async {
             disk.remove(&path).await?;
             disk.sync_dir(FOLDER).await
@@ -347,6 +377,7 @@ pub(super) async fn recover<E: Env>(
             .await
             .map_err(|e| WalError::io("remove the unfinished", &path, &e))?;
     }
+
     Ok(recovered)
 }
 
@@ -381,12 +412,13 @@ pub fn segment_number(name: &str) -> Option<u64> {
     (format!("{number:016x}") == digits).then_some(number)
 }
 
-/// Removes an unfinished last segment: its head is torn and nothing follows. None of it was reported as durable, since
-/// the first sync of a segment covers its head. Returns its path.
-async fn take_unfinished<D: Disk>(disk: &D, numbers: &mut Vec<u64>) -> Result<Option<String>, WalError> {
+/// Pops the last segment from `numbers` if its head is torn and nothing follows, and returns its path. None of it was
+/// reported as durable, since the first sync of a segment covers its head.
+async fn pop_torn_segment<D: Disk>(disk: &D, numbers: &mut Vec<u64>) -> Result<Option<String>, WalError> {
     let Some(&number) = numbers.last() else {
         return Ok(None);
     };
+
     let path = path_of(number);
     let file = disk
         .open(&path, OpenMode::Read)
@@ -397,10 +429,12 @@ async fn take_unfinished<D: Disk>(disk: &D, numbers: &mut Vec<u64>) -> Result<Op
     if frame::read_segment_head(&head) != Head::Invalid {
         return Ok(None);
     }
+
     let bytes = read_all(&file, &path).await?;
     if bytes.iter().skip(SEGMENT_HEAD_BYTES).any(|&byte| byte != 0) {
         return Ok(None);
     }
+
     numbers.pop();
     Ok(Some(path))
 }

@@ -425,17 +425,17 @@ impl<E: Env> Clone for StoredSnapshot<E> {
 
 /// Returns index and term of the last entry in the snapshot with this file name, or `None` for any other file.
 pub fn entry_of(name: &str) -> Option<(LogIndex, Term)> {
-    let [index, term, _] = numbers_of(name)?;
+    let [index, term, _] = parse_file_name(name)?;
     Some((LogIndex(index), Term(term)))
 }
 
 /// Returns the batch of the log that was durable when the snapshot with this name was kept; 0 if an earlier version
 /// named it.
 pub fn batch_of(name: &str) -> u64 {
-    numbers_of(name).map_or(0, |[_, _, batch]| batch)
+    parse_file_name(name).map_or(0, |[_, _, batch]| batch)
 }
 
-fn numbers_of(name: &str) -> Option<[u64; 3]> {
+fn parse_file_name(name: &str) -> Option<[u64; 3]> {
     let mut numbers = [0; 3];
     let mut count = 0;
     for digits in name.strip_suffix(".snap")?.split('-') {

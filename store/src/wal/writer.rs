@@ -4,6 +4,13 @@
 //! up to a bound, encodes it into one batch, writes it, syncs once, records evidence of what became durable, and
 //! completes the callbacks in order. A truncation is a batch of its own: the entries that it removes are durable, with
 //! evidence recorded, before it is written, and it is durable before the next entry is written.
+//!
+//! ```text
+//! queue     append 7, append 8, vote, truncate after 7, append 8'
+//! batch 1   entry 7, entry 8, vote    one write, one sync, three callbacks
+//! batch 2   truncate after 7
+//! batch 3   entry 8'
+//! ```
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +23,13 @@ use openraft_rt::{
 use tribunal_env::{AsyncRuntime, Disk, DiskFile, Env, OpenMode};
 use tribunal_history::{Evidence, LogIndex, Term};
 
+use super::batch_effects::{BatchEffects, BatchKind, push_persist_evidence};
 use super::frame::{self, SEGMENT_HEAD_BYTES};
 use super::recovery::{self, LogImage, Segment, path_of, term_of};
 use super::{Ballot, Entry, FOLDER, Position, Record, Settings, WalError};
 use crate::defect::Defect;
 use crate::folder::{DurablePoint, Watermark};
-use crate::points::{self, Point};
+use crate::points;
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -48,6 +56,7 @@ type WatchReceiver<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watc
 /// The list of segments as of its last change, so the highest entry of the active one may be outdated.
 type PublishedSegments = Arc<Mutex<Vec<Segment>>>;
 
+/// A request in the writer's queue. Each variant corresponds to a method of [`Wal`].
 enum Job {
     Append(Vec<Entry>, DurableCallback),
     Vote(Ballot, DurableCallback),
@@ -81,7 +90,7 @@ pub struct Wal<E: Env> {
 impl<E: Env> Wal<E> {
     /// Recovers the log from the disk and starts its writer. A missing end of the log goes unnoticed.
     pub async fn open(env: &E, settings: Settings) -> Result<(Self, LogImage), WalError> {
-        Self::open_by(env, settings, WatermarkSource::Absent).await
+        Self::open_with_source(env, settings, WatermarkSource::Absent).await
     }
 
     /// Like [`Wal::open`], for a log with a watermark; without one, a new one is created.
@@ -93,7 +102,7 @@ impl<E: Env> Wal<E> {
         settings: Settings,
         watermark: Option<Watermark<E>>,
     ) -> Result<(Self, LogImage), WalError> {
-        Self::open_by(
+        Self::open_with_source(
             env,
             settings,
             watermark.map_or(WatermarkSource::New, WatermarkSource::Existing),
@@ -101,17 +110,23 @@ impl<E: Env> Wal<E> {
         .await
     }
 
-    async fn open_by(env: &E, settings: Settings, source: WatermarkSource<E>) -> Result<(Self, LogImage), WalError> {
+    async fn open_with_source(
+        env: &E,
+        settings: Settings,
+        source: WatermarkSource<E>,
+    ) -> Result<(Self, LogImage), WalError> {
         let reached = match &source {
             WatermarkSource::Existing(watermark) => watermark.reached(),
             WatermarkSource::Absent | WatermarkSource::New => DurablePoint::default(),
         };
         let recovered = recovery::recover(env, &settings.defects, reached).await?;
         let image = recovered.image.clone();
+
         let (queue, requests) = <E::Runtime as AsyncRuntime>::Mpsc::channel(QUEUE_LENGTH);
         let (failed, failure) = <E::Runtime as AsyncRuntime>::Watch::channel(None);
         let segments = PublishedSegments::default();
         let durable_batch = Arc::new(AtomicU64::new(0));
+
         let mut state = recovered.image;
         // The writer needs only the state that opens a segment, not the entries.
         state.entries = VecDeque::new();
@@ -132,22 +147,26 @@ impl<E: Env> Wal<E> {
             watermark: None,
             is_purging: false,
         };
+
         if writer.active.is_none() {
             writer.add_segment(0).await?;
         }
+
         writer.watermark = match source {
             WatermarkSource::Absent => None,
-            WatermarkSource::New => Some(Watermark::create(env, writer.reached()).await?),
+            WatermarkSource::New => Some(Watermark::create(env, writer.durable_point()).await?),
             WatermarkSource::Existing(watermark) => Some(watermark),
         };
-        let reached = writer.reached();
+        let reached = writer.durable_point();
         if let Some(watermark) = &mut writer.watermark {
             // Includes what the previous process wrote but did not note.
             watermark.start(reached).await?;
         }
+
         writer.publish_segments();
         durable_batch.store(writer.next_batch - 1, Ordering::Relaxed);
         let start_note = writer.watermark.as_ref().map_or(0, Watermark::number);
+
         drop(E::Runtime::spawn(writer.run(requests)));
         Ok((
             Self {
@@ -241,11 +260,11 @@ impl<E: Env> Wal<E> {
     }
 
     async fn submit(&self, job: Job) {
-        if let Err(back) = self.queue.send(job).await {
+        if let Err(unsent) = self.queue.send(job).await {
             let error = self
                 .failure()
                 .unwrap_or_else(|| WalError::Stopped("its writer is gone".to_owned()));
-            fail(back.0, &error);
+            fail(unsent.0, &error);
         }
     }
 }
@@ -264,6 +283,7 @@ fn fail(job: Job, error: &WalError) {
     }
 }
 
+/// The state of the task that writes all batches.
 struct Writer<E: Env> {
     env: E,
     settings: Settings,
@@ -290,52 +310,13 @@ struct Writer<E: Env> {
     is_purging: bool,
 }
 
-/// The effects of a batch, reported once it is durable.
-#[derive(Default)]
-struct BatchEffects {
-    evidence: Vec<Evidence>,
-    callbacks: Vec<DurableCallback>,
-    purged: bool,
-    kind: BatchKind,
-}
-
-/// The most important request of a batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum BatchKind {
-    /// The batch holds only entries and commit points.
-    #[default]
-    Entries,
-    Flush,
-    Purge,
-    Vote,
-    Truncate,
-}
-
-impl BatchKind {
-    /// Returns the fault points before and after the sync.
-    fn points(self) -> (Point, Option<Point>) {
-        match self {
-            Self::Entries | Self::Flush => (points::APPEND_BEFORE_SYNC, Some(points::APPEND_AFTER_SYNC)),
-            Self::Purge => (points::PURGE_BEFORE_SYNC, None),
-            Self::Vote => (points::VOTE_BEFORE_SYNC, Some(points::VOTE_AFTER_SYNC)),
-            Self::Truncate => (points::TRUNCATE_BEFORE_SYNC, Some(points::TRUNCATE_AFTER_SYNC)),
-        }
-    }
-}
-
-impl BatchEffects {
-    fn fail(self, error: &WalError) {
-        for done in self.callbacks {
-            done(Err(error.clone()));
-        }
-    }
-}
-
 impl<E: Env> Writer<E> {
+    /// Writes and syncs one batch after another, until every handle is dropped or the disk fails.
     async fn run(mut self, mut requests: Receiver<E, Job>) {
         let mut sync_due = None;
         let mut waiting = VecDeque::new();
         loop {
+            // Remove one purged segment per iteration, so that requests do not wait for the whole purge.
             if self.is_purging {
                 if let Err(error) = self.remove_purged().await {
                     self.stop(error, waiting, requests).await;
@@ -347,6 +328,8 @@ impl<E: Env> Writer<E> {
                     Err(_) => {}
                 }
             }
+
+            // Wait for a request. `sync_due` is set only when a planted defect has postponed a sync.
             if waiting.is_empty() {
                 let next = match sync_due {
                     None => requests.recv().await.ok_or(TryRecvError::Disconnected),
@@ -358,20 +341,22 @@ impl<E: Env> Writer<E> {
                     Err(TryRecvError::Disconnected) => return,
                 }
             }
+
             // Group commit: everything that arrived during the previous sync shares the next one.
             while let Ok(job) = requests.try_recv() {
                 waiting.push_back(job);
             }
-            let (outcome, written) = self.take_batch(&mut waiting).await;
+
+            let (effects, written) = self.write_next_batch(&mut waiting).await;
             let result = match written {
                 Err(error) => {
-                    outcome.fail(&error);
+                    effects.fail(&error);
                     Err(error)
                 }
                 // Three planted defects act here: the requests are answered before the batch is durable.
-                Ok(()) if self.is_acknowledged_early(&outcome) => {
-                    self.unsynced.extend(outcome.evidence);
-                    for done in outcome.callbacks {
+                Ok(()) if self.is_acknowledged_early(&effects) => {
+                    self.unsynced.extend(effects.evidence);
+                    for done in effects.callbacks {
                         done(Ok(()));
                     }
                     let now = <E::Runtime as AsyncRuntime>::Instant::now();
@@ -383,9 +368,10 @@ impl<E: Env> Writer<E> {
                 }
                 Ok(()) => {
                     sync_due = None;
-                    self.sync(outcome).await
+                    self.sync(effects).await
                 }
             };
+
             if let Err(error) = result {
                 self.stop(error, waiting, requests).await;
                 return;
@@ -394,89 +380,97 @@ impl<E: Env> Writer<E> {
     }
 
     /// Takes one truncation, or other jobs up to the bound or a truncation, and writes them as one batch.
-    async fn take_batch(&mut self, waiting: &mut VecDeque<Job>) -> (BatchEffects, Result<(), WalError>) {
-        let mut outcome = BatchEffects::default();
+    async fn write_next_batch(&mut self, waiting: &mut VecDeque<Job>) -> (BatchEffects, Result<(), WalError>) {
+        let mut effects = BatchEffects::default();
         let before = self.state.state();
         let mut batch = Vec::new();
         frame::begin_batch(&mut batch);
         batch.extend_from_slice(&self.deferred_commit);
         let start = batch.len();
         let mut index_max = None;
+
         while batch.len() < BATCH_BYTES_MAX {
+            // A truncation gets its own batch, so that the entries it removes are durable before it is written.
             let is_truncation = matches!(waiting.front(), Some(Job::Truncate(..)));
-            if is_truncation && !outcome.callbacks.is_empty() {
+            if is_truncation && !effects.callbacks.is_empty() {
                 break;
             }
+
             let Some(job) = waiting.pop_front() else { break };
             match job {
                 Job::Append(entries, done) => {
-                    self.append(entries, &mut batch, &mut index_max, &mut outcome.evidence);
-                    outcome.callbacks.push(done);
+                    self.append(entries, &mut batch, &mut index_max, &mut effects.evidence);
+                    effects.callbacks.push(done);
                 }
                 Job::Vote(ballot, done) => {
-                    self.put(Record::Vote(ballot), &mut batch);
-                    outcome.kind = outcome.kind.max(BatchKind::Vote);
-                    outcome.evidence.push(Evidence::Vote {
+                    self.add_record(Record::Vote(ballot), &mut batch);
+                    effects.kind = effects.kind.max(BatchKind::Vote);
+                    effects.evidence.push(Evidence::Vote {
                         term: ballot.term,
                         voted_for: ballot.voted_for,
                         committed: ballot.committed,
                     });
-                    outcome.callbacks.push(done);
+                    effects.callbacks.push(done);
                 }
-                Job::Committed(index, term) => self.put(Record::Committed { index, term }, &mut batch),
+                Job::Committed(index, term) => self.add_record(Record::Committed { index, term }, &mut batch),
                 Job::Truncate(after, done) => {
                     // Evidence of the removed entries must precede that of the truncation.
                     if let Err(error) = self.sync(BatchEffects::default()).await {
                         done(Err(error.clone()));
-                        return (outcome, Err(error));
+                        return (effects, Err(error));
                     }
+
                     let record = Record::Truncate(after);
-                    if self.has(Defect::TruncationNotLogged) {
-                        self.fold(record);
+                    if self.has_defect(Defect::TruncationNotLogged) {
+                        self.apply_record(record);
                     } else {
-                        self.put(record, &mut batch);
+                        self.add_record(record, &mut batch);
                     }
-                    outcome.kind = BatchKind::Truncate;
-                    outcome.callbacks.push(done);
+                    effects.kind = BatchKind::Truncate;
+                    effects.callbacks.push(done);
+
                     let after = after.map(|position| position.index);
                     // Recorded before the sync: a crash between the sync and its evidence would otherwise look like a
                     // loss.
                     self.env.record(Evidence::Truncate { after });
                     if let Err(error) = self.env.settle().await {
-                        return (outcome, Err(WalError::io("write", "the evidence", &error)));
+                        return (effects, Err(WalError::io("write", "the evidence", &error)));
                     }
                 }
                 Job::Purge(upto, done) => {
-                    self.put(Record::Purge(upto), &mut batch);
-                    outcome.kind = outcome.kind.max(BatchKind::Purge);
-                    outcome.purged = true;
-                    outcome.evidence.push(Evidence::Purge { upto });
-                    outcome.callbacks.push(done);
+                    self.add_record(Record::Purge(upto), &mut batch);
+                    effects.kind = effects.kind.max(BatchKind::Purge);
+                    effects.purged = true;
+                    effects.evidence.push(Evidence::Purge { upto });
+                    effects.callbacks.push(done);
                 }
                 Job::Covered(index, done) => {
                     self.covered = self.covered.max(index.0 + 1);
-                    outcome.kind = outcome.kind.max(BatchKind::Flush);
-                    outcome.callbacks.push(done);
+                    effects.kind = effects.kind.max(BatchKind::Flush);
+                    effects.callbacks.push(done);
                 }
                 Job::Flush(done) => {
-                    outcome.kind = outcome.kind.max(BatchKind::Flush);
-                    outcome.callbacks.push(done);
+                    effects.kind = effects.kind.max(BatchKind::Flush);
+                    effects.callbacks.push(done);
                 }
             }
+
             if is_truncation {
                 break;
             }
         }
-        if outcome.callbacks.is_empty() {
+
+        if effects.callbacks.is_empty() {
             // Only commit points: they wait for the next batch, so that they need no sync of their own. A newer one
             // replaces an older one.
             if batch.len() > start {
                 self.deferred_commit = batch.split_off(start);
             }
-            return (outcome, Ok(()));
+            return (effects, Ok(()));
         }
+
         let written = self.write(batch, before, index_max).await;
-        (outcome, written)
+        (effects, written)
     }
 
     fn append(
@@ -489,20 +483,22 @@ impl<E: Env> Writer<E> {
         let Some(last) = entries.last() else { return };
         *index_max = (*index_max).max(Some(last.position.index));
         records.reserve(entries.iter().map(Entry::record_bytes).sum::<usize>() + BATCH_TRAILER_BYTES);
+
         let under = term_of(self.state.vote);
         for entry in entries {
             push_persist_evidence(evidence, entry.position, under);
-            self.put(Record::Entry(entry), records);
+            self.add_record(Record::Entry(entry), records);
         }
     }
 
-    fn put(&mut self, record: Record, records: &mut Vec<u8>) {
+    /// Encodes a record into the batch, and applies it to the writer's state.
+    fn add_record(&mut self, record: Record, records: &mut Vec<u8>) {
         record.encode(records);
-        self.fold(record);
+        self.apply_record(record);
     }
 
     /// Applies a record to the state. The hash chain of an entry was just computed, so it is not checked.
-    fn fold(&mut self, record: Record) {
+    fn apply_record(&mut self, record: Record) {
         let folded = match record {
             Record::Entry(entry) => self.state.advance(entry.position),
             record => self.state.apply(record),
@@ -518,11 +514,12 @@ impl<E: Env> Writer<E> {
         before: super::record::State,
         index_max: Option<LogIndex>,
     ) -> Result<(), WalError> {
-        // The batch starts with them.
+        // The batch already starts with the deferred commit points.
         self.deferred_commit.clear();
+
         let bytes = batch.len() + frame::BATCH_END_BYTES;
-        let room = self.active.as_ref().map_or(0, |(_, size, at)| size - at);
-        if bytes as u64 > room {
+        let free_bytes = self.active.as_ref().map_or(0, |(_, size, offset)| size - offset);
+        if bytes as u64 > free_bytes {
             // The new segment must open with the state before this batch, because recovery replays the batch.
             let after = std::mem::replace(
                 &mut self.state,
@@ -539,15 +536,17 @@ impl<E: Env> Writer<E> {
             self.state = after;
             added?;
         }
+
         frame::end_batch(&mut batch, 0, self.next_batch);
         let path = self.active_path();
-        let (file, _, at) = self.active.as_mut().unwrap_or_else(|| panic!("no active segment"));
+        let (file, _, offset) = self.active.as_mut().unwrap_or_else(|| panic!("no active segment"));
         let length = batch.len() as u64;
         self.mark = frame::mark(&batch);
-        file.write_at(*at, batch.into())
+        file.write_at(*offset, batch.into())
             .await
             .map_err(|e| WalError::io("write", &path, &e))?;
-        *at += length;
+
+        *offset += length;
         self.next_batch += 1;
         if let Some(segment) = self.segments.last_mut() {
             segment.index_max = segment.index_max.max(index_max);
@@ -556,11 +555,12 @@ impl<E: Env> Writer<E> {
     }
 
     /// Syncs, then records evidence and completes the callbacks.
-    async fn sync(&mut self, outcome: BatchEffects) -> Result<(), WalError> {
-        if outcome.callbacks.is_empty() && self.unsynced.is_empty() {
+    async fn sync(&mut self, effects: BatchEffects) -> Result<(), WalError> {
+        if effects.callbacks.is_empty() && self.unsynced.is_empty() {
             return Ok(());
         }
-        let (before, after) = outcome.kind.points();
+
+        let (before, after) = effects.kind.points();
         points::linger(&self.env, before).await;
         let path = self.active_path();
         // A failed sync is never retried: the kernel may have dropped the dirty pages and would then report success.
@@ -568,45 +568,49 @@ impl<E: Env> Writer<E> {
             && let Err(error) = file.sync_data().await
         {
             let error = WalError::io("sync", &path, &error);
-            outcome.fail(&error);
+            effects.fail(&error);
             return Err(error);
         }
         if let Some(after) = after {
             points::pass(&self.env, after);
         }
-        // Noted before the callbacks: a loss of data that others rely on must be noticed.
-        if let Err(error) = self.note(outcome.kind == BatchKind::Flush).await {
-            outcome.fail(&error);
+
+        // Raise the watermark before the callbacks, so that recovery can detect the loss of an acknowledged batch.
+        if let Err(error) = self.raise_watermark(effects.kind == BatchKind::Flush).await {
+            effects.fail(&error);
             return Err(error);
         }
-        for evidence in std::mem::take(&mut self.unsynced).into_iter().chain(outcome.evidence) {
+
+        for evidence in std::mem::take(&mut self.unsynced).into_iter().chain(effects.evidence) {
             self.env.record(evidence);
         }
-        for done in outcome.callbacks {
+        for done in effects.callbacks {
             done(Ok(()));
         }
-        self.is_purging |= outcome.purged;
+
+        self.is_purging |= effects.purged;
         if self.watermark.as_ref().is_some_and(Watermark::is_sync_due) {
-            self.note(true).await?;
+            self.raise_watermark(true).await?;
         }
         Ok(())
     }
 
     /// Records in the watermark that everything written so far is durable.
-    async fn note(&mut self, is_synced: bool) -> Result<(), WalError> {
-        let reached = self.reached();
+    async fn raise_watermark(&mut self, should_sync: bool) -> Result<(), WalError> {
+        let reached = self.durable_point();
         self.durable_batch.store(reached.batch, Ordering::Relaxed);
         let Some(watermark) = &mut self.watermark else {
             return Ok(());
         };
+
         watermark.raise(reached).await?;
-        if is_synced {
+        if should_sync {
             watermark.sync().await?;
         }
         Ok(())
     }
 
-    fn reached(&self) -> DurablePoint {
+    fn durable_point(&self) -> DurablePoint {
         DurablePoint {
             batch: self.next_batch - 1,
             mark: self.mark,
@@ -618,14 +622,16 @@ impl<E: Env> Writer<E> {
     async fn add_segment(&mut self, bytes: u64) -> Result<(), WalError> {
         let number = self.segments.last().map_or(1, |segment| segment.number + 1);
         let path = path_of(number);
+
         let mut content = frame::segment_head(number, self.next_batch).to_vec();
         let start = frame::begin_batch(&mut content);
         Record::State(self.state.state()).encode(&mut content);
         frame::end_batch(&mut content, start, self.next_batch);
-        let at = content.len() as u64;
+        let offset = content.len() as u64;
         let mark = frame::mark(&content[start..]);
-        let size = self.settings.segment_bytes.max(at + bytes);
-        let syncs_folder = !self.has(Defect::LostDirectorySync);
+        let size = self.settings.segment_bytes.max(offset + bytes);
+
+        let syncs_folder = !self.has_defect(Defect::LostDirectorySync);
         let disk = self.env.disk();
         let create = async {
             let file = disk.open(&path, OpenMode::Create).await?;
@@ -634,6 +640,7 @@ impl<E: Env> Writer<E> {
             file.write_at(0, content.into()).await?;
             file.sync_data().await?;
             points::pass(&self.env, points::SEGMENT_BEFORE_DIR_SYNC);
+
             // Without this sync, a power failure could lose the file's name and with it acknowledged entries.
             if syncs_folder {
                 disk.sync_dir(FOLDER).await?;
@@ -642,8 +649,9 @@ impl<E: Env> Writer<E> {
             Ok(file)
         };
         let file = create.await.map_err(|e| WalError::io("create", &path, &e))?;
-        debug_assert!(at > SEGMENT_HEAD_BYTES as u64, "a segment opens with a batch");
-        self.active = Some((file, size, at));
+        debug_assert!(offset > SEGMENT_HEAD_BYTES as u64, "a segment opens with a batch");
+
+        self.active = Some((file, size, offset));
         self.next_batch += 1;
         self.mark = mark;
         self.segments.push(Segment {
@@ -652,7 +660,7 @@ impl<E: Env> Writer<E> {
             size,
         });
         self.publish_segments();
-        self.note(true).await
+        self.raise_watermark(true).await
     }
 
     fn publish_segments(&self) {
@@ -678,6 +686,7 @@ impl<E: Env> Writer<E> {
                 .await
                 .map_err(|e| WalError::io("sync", FOLDER, &e))?;
         }
+
         self.publish_segments();
         Ok(())
     }
@@ -689,6 +698,7 @@ impl<E: Env> Writer<E> {
         });
         // The node is about to end; an error here would hide the original one.
         let _ = self.env.settle().await;
+
         let _ = self.failed.send(Some(error.clone()));
         for job in waiting {
             fail(job, &error);
@@ -698,28 +708,29 @@ impl<E: Env> Writer<E> {
         }
     }
 
-    fn has(&self, defect: Defect) -> bool {
+    fn has_defect(&self, defect: Defect) -> bool {
         self.settings.defects.contains(&defect)
     }
 
     /// Planted defects `ack-before-sync` and `count-unsynced-follower` (for entries), and `vote-not-synced` (for
     /// votes).
-    fn is_acknowledged_early(&self, outcome: &BatchEffects) -> bool {
+    fn is_acknowledged_early(&self, effects: &BatchEffects) -> bool {
         let only_votes = || {
-            let mut events = outcome.evidence.iter();
+            let mut events = effects.evidence.iter();
             events.all(|event| matches!(event, Evidence::Vote { .. }))
         };
-        let follows = || {
+        let is_follower = || {
             self.state
                 .vote
                 .is_some_and(|vote| vote.voted_for != self.settings.member)
         };
         !self.settings.defects.is_empty()
-            && match outcome.kind {
+            && match effects.kind {
                 BatchKind::Entries => {
-                    self.has(Defect::AckBeforeSync) || self.has(Defect::CountUnsyncedFollower) && follows()
+                    self.has_defect(Defect::AckBeforeSync)
+                        || self.has_defect(Defect::CountUnsyncedFollower) && is_follower()
                 }
-                BatchKind::Vote => self.has(Defect::VoteNotSynced) && only_votes(),
+                BatchKind::Vote => self.has_defect(Defect::VoteNotSynced) && only_votes(),
                 BatchKind::Flush | BatchKind::Purge | BatchKind::Truncate => false,
             }
     }
@@ -729,32 +740,5 @@ impl<E: Env> Writer<E> {
     }
 }
 
-/// Adds an entry to the evidence of a batch. Successive entries of one term under one vote are merged into one event,
-/// so that the term of every entry is known.
-fn push_persist_evidence(evidence: &mut Vec<Evidence>, position: Position, under: Term) {
-    let Position { index, term, chain } = position;
-    if let Some(Evidence::Persist {
-        to,
-        term: last_term,
-        chain: last_chain,
-        under: before,
-        ..
-    }) = evidence.last_mut()
-        && (*before, *last_term) == (under, term)
-        && to.0 + 1 == index.0
-    {
-        *to = index;
-        *last_chain = chain;
-        return;
-    }
-    evidence.push(Evidence::Persist {
-        from: index,
-        to: index,
-        term,
-        chain,
-        under,
-    });
-}
-
-/// Maximum time that those planted defects wait before they sync.
+/// Maximum time by which a planted defect that acknowledges early postpones the sync.
 const LATE_SYNC: Duration = Duration::from_millis(250);

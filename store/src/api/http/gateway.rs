@@ -178,7 +178,7 @@ impl GatewayError {
         };
         let code = text("grpc-status")?.parse().unwrap_or(Code::Unknown as u32);
         let message = text("grpc-message").unwrap_or_default();
-        (code != 0).then(|| Self::new(code, unescaped(&message)))
+        (code != 0).then(|| Self::new(code, percent_decode(&message)))
     }
 
     fn http_status(&self) -> StatusCode {
@@ -216,7 +216,7 @@ impl GatewayError {
 }
 
 /// Decodes an error message of gRPC: bytes other than printable ASCII are `%` and two digits.
-fn unescaped(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, more @ ..] = rest {
@@ -263,7 +263,7 @@ async fn call(
         return Err(error);
     }
     if found.is_server_streaming() {
-        return Ok(lines(consensus, found.output(), answer.into_body()).await);
+        return Ok(stream_json_lines(consensus, found.output(), answer.into_body()).await);
     }
     let collected = answer.into_body().collect().await;
     let collected = collected.map_err(GatewayError::internal)?;
@@ -314,12 +314,12 @@ fn next(bytes: &mut Bytes) -> Option<Bytes> {
 
 async fn to_json(consensus: &impl Consensus, of: MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
     if message.len() < OFFLOAD_BYTES {
-        return text(&of, message);
+        return message_to_json_text(&of, message);
     }
-    consensus.offload(move || text(&of, message)).await
+    consensus.offload(move || message_to_json_text(&of, message)).await
 }
 
-fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
+fn message_to_json_text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> {
     let message = DynamicMessage::decode(of.clone(), message).map_err(GatewayError::internal)?;
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut text = Vec::new();
@@ -331,7 +331,7 @@ fn text(of: &MessageDescriptor, message: Bytes) -> Result<String, GatewayError> 
 
 /// Answers with one line per message, as it arrives: `{"result":…}`, and possibly `{"error":…}` at the end. An
 /// error before the first message also sets the HTTP status.
-async fn lines(consensus: impl Consensus, of: MessageDescriptor, body: Body) -> Response<Body> {
+async fn stream_json_lines(consensus: impl Consensus, of: MessageDescriptor, body: Body) -> Response<Body> {
     let state = (body, Bytes::new());
     let lines = stream::unfold(Some(state), move |state| {
         let consensus = consensus.clone();
@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_stands_for_a_method_that_there_is() {
+    fn every_gateway_path_maps_to_a_grpc_method() {
         for (path, service, method) in PATHS {
             let service = MESSAGES.get_service_by_name(service).expect("a service");
             assert!(service.methods().any(|known| known.name() == method), "{path}");
@@ -383,12 +383,12 @@ mod tests {
     }
 
     #[test]
-    fn escapes_of_grpc_are_read_and_others_left() {
-        assert_eq!(unescaped("a%20b%e2%82%ac%zz%"), "a b€%zz%");
+    fn decodes_only_valid_percent_escapes() {
+        assert_eq!(percent_decode("a%20b%e2%82%ac%zz%"), "a b€%zz%");
     }
 
     #[test]
-    fn messages_are_told_apart_however_they_arrive() {
+    fn splits_messages_regardless_of_chunking() {
         let mut bytes = Bytes::from_static(b"\0\0\0\0\x01a\0\0\0\0\x02b");
         assert_eq!(next(&mut bytes).as_deref(), Some(&b"a"[..]));
         assert_eq!(next(&mut bytes), None, "a part is missing");

@@ -41,9 +41,9 @@ impl Check {
                 let is_corrupt = alarms.contains(&AlarmType::Corrupt);
                 is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())
             }
-            Self::SerializableRead => read(consensus, true).await.err().map(|error| error.text),
+            Self::SerializableRead => probe_read(consensus, true).await.err().map(|error| error.text),
             Self::LinearizableRead => {
-                let checked = read(consensus, false).and_then(|()| consensus.await_commit_progress());
+                let checked = probe_read(consensus, false).and_then(|()| consensus.await_commit_progress());
                 checked.await.err().map(|error| error.text)
             }
         }
@@ -55,7 +55,7 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
         let consensus = consensus.clone();
         (
             path,
-            get(move |uri: Uri| async move { all(&consensus, path, checks, &uri).await }),
+            get(move |uri: Uri| async move { run_checks(&consensus, path, checks, &uri).await }),
         )
     };
     let pages = [
@@ -78,8 +78,8 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
 }
 
 /// Answers `ok` or the failed checks; with `?verbose`, lists every check. `?exclude=NAME` omits one.
-async fn all(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri) -> Response<Body> {
-    let excluded = values(uri, "exclude");
+async fn run_checks(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri) -> Response<Body> {
+    let excluded = query_values(uri, "exclude");
     let mut text = String::new();
     let mut fails = false;
     for check in checks.iter().filter(|check| !excluded.contains(&check.name())) {
@@ -104,17 +104,17 @@ async fn all(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri
 
 /// The older form: alarms, a leader, a read, and the progress of writes.
 async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
-    let excluded = values(uri, "exclude");
+    let excluded = query_values(uri, "exclude");
     let alarms = alarms(consensus);
     let alarm = alarms
         .into_iter()
         .map(|alarm| alarm.as_str_name())
         .find(|name| !excluded.contains(name));
-    let is_local = values(uri, "serializable").contains(&"true");
+    let is_local = query_values(uri, "serializable").contains(&"true");
     let reason = match alarm {
         Some(name) => format!("ALARM {name}"),
         None if !is_local && consensus.status().leader.is_none() => "RAFT NO LEADER".to_owned(),
-        None => match read(consensus, is_local).await {
+        None => match probe_read(consensus, is_local).await {
             Ok(()) if is_local => String::new(),
             Ok(()) => match consensus.await_commit_progress().await {
                 Ok(()) => String::new(),
@@ -133,7 +133,7 @@ async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
 }
 
 /// Returns all values of a query parameter.
-fn values<'a>(uri: &'a Uri, name: &str) -> Vec<&'a str> {
+fn query_values<'a>(uri: &'a Uri, name: &str) -> Vec<&'a str> {
     let parts = uri.query().unwrap_or_default().split('&');
     parts
         .filter_map(|part| part.split_once('=').filter(|(key, _)| *key == name))
@@ -147,7 +147,7 @@ fn alarms(consensus: &impl Consensus) -> Vec<AlarmType> {
 }
 
 /// Reads a key that probably does not exist, as etcd does.
-async fn read(consensus: &impl Consensus, serializable: bool) -> Result<(), ApiError> {
+async fn probe_read(consensus: &impl Consensus, serializable: bool) -> Result<(), ApiError> {
     let request = RangeRequest {
         key: "health".into(),
         limit: 1,
@@ -163,11 +163,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_a_query_are_found_by_their_name() {
+    fn finds_query_values_by_name() {
         let uri: Uri = "/health?exclude=NOSPACE&serializable=true&exclude=CORRUPT&x"
             .parse()
             .expect("a URI");
-        assert_eq!(values(&uri, "exclude"), ["NOSPACE", "CORRUPT"]);
-        assert!(values(&uri, "x").is_empty());
+        assert_eq!(query_values(&uri, "exclude"), ["NOSPACE", "CORRUPT"]);
+        assert!(query_values(&uri, "x").is_empty());
     }
 }

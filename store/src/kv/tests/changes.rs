@@ -39,7 +39,7 @@ fn the_compacted_revision_can_still_be_watched() {
 }
 
 #[test]
-fn an_event_has_what_was_there_before() {
+fn event_includes_previous_value() {
     let mut kv = Kv::new();
     do_put(&mut kv, put("k", "1"));
     do_put(&mut kv, put("k", "2"));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_digest_tells_any_two_histories_apart() {
+fn different_histories_have_different_digests() {
     let base = filled().digest();
     assert_eq!(base, filled().digest());
     let mut digests = vec![base];
@@ -45,7 +45,7 @@ fn large() -> Kv {
 }
 
 #[test]
-fn a_checkpoint_reads_back() {
+fn checkpoint_round_trips() {
     for kv in [Kv::new(), filled(), large()] {
         let chunks = kv.encode();
         let decoded = Kv::decode(chunks.clone()).expect("decodes");
@@ -57,7 +57,7 @@ fn a_checkpoint_reads_back() {
 }
 
 #[test]
-fn a_checkpoint_that_is_not_whole_is_refused() {
+fn rejects_incomplete_checkpoint() {
     let chunks = large().encode();
     for missing in 0..chunks.len() {
         let mut chunks = chunks.clone();
@@ -98,7 +98,7 @@ fn a_checkpoint_with_a_flipped_bit_is_refused() {
 /// A checkpoint does not depend on the progress of a compaction, nor does the final state; and the size equals a
 /// recount.
 #[test]
-fn a_compaction_gives_memory_back_step_by_step() {
+fn compaction_frees_memory_incrementally() {
     let mut kv = filled();
     for round in 0..2000 {
         do_put(&mut kv, put(&format!("k{}", round % 700), "x"));

@@ -24,7 +24,7 @@ fn readable(kv: &Kv) -> Vec<Result<RangeResponse, KvError>> {
 }
 
 #[test]
-fn a_state_is_the_same_after_a_way_through_etcd() {
+fn state_round_trips_through_etcd_database() {
     let mut kv = Kv::new();
     for round in 0..600 {
         do_put(&mut kv, put(&format!("k{}", round % 7), &"v".repeat(round)));
@@ -47,13 +47,13 @@ fn a_state_is_the_same_after_a_way_through_etcd() {
 }
 
 #[test]
-fn an_empty_state_is_one_too() {
+fn empty_state_round_trips_through_etcd_database() {
     let restored = Kv::from_etcd(&export(&mut Kv::new())[..]).expect("it was just written");
     assert_eq!(restored, Kv::new());
 }
 
 #[test]
-fn what_is_no_database_is_refused() {
+fn import_rejects_invalid_database() {
     let error = Kv::from_etcd(&b"not a database"[..]).expect_err("it is text");
     assert!(matches!(error, ImportError::Database(_)), "{error}");
 }

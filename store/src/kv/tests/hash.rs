@@ -4,7 +4,7 @@ use super::*;
 
 /// The hash depends on the readable history, not on how much compacted memory was freed.
 #[test]
-fn equal_histories_have_equal_hashes_however_far_compaction_has_come() {
+fn hash_is_independent_of_compaction_progress() {
     let mut one = filled();
     let mut other = filled();
     let newest = one.revision().0;

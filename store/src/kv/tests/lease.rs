@@ -23,7 +23,7 @@ fn keys_of(kv: &Kv, lease: i64) -> Vec<&[u8]> {
 }
 
 #[test]
-fn a_revoked_lease_takes_its_keys_along_in_one_revision() {
+fn revoking_lease_deletes_its_keys_in_one_revision() {
     let mut kv = Kv::new();
     grant(&mut kv, 1);
     grant(&mut kv, 2);
@@ -60,7 +60,7 @@ fn a_revoked_lease_takes_its_keys_along_in_one_revision() {
 }
 
 #[test]
-fn a_lease_that_is_not_there_is_refused() {
+fn rejects_unknown_lease() {
     let mut kv = Kv::new();
     let request = PutRequest {
         lease: 7,
@@ -78,7 +78,7 @@ fn a_lease_that_is_not_there_is_refused() {
 }
 
 #[test]
-fn a_state_without_leases_is_written_for_earlier_versions() {
+fn checkpoint_without_leases_is_backward_compatible() {
     let format = |kv: &Kv| kv.encode()[0][..4].to_vec();
     let mut kv = Kv::new();
     let before = format(&kv);

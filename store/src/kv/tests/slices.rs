@@ -118,7 +118,7 @@ fn a_large_range_reads_one_revision_in_slices() {
     for (request, offloads) in [(all, 1), (sorted, 1), (keys_only, 1), (count_only, 0), (first_page, 0)] {
         let shared = Shared::new(&kv, interfere);
         let mut session = Session::new(&shared);
-        let response = at_once(session.range(&request)).expect("reads");
+        let response = run_without_pausing(session.range(&request)).expect("reads");
         assert!(session.is_intact());
         assert_eq!(response.count, KEYS as i64);
         assert!(Ok(response) == kv.range(&request), "{request:?}");
@@ -129,7 +129,7 @@ fn a_large_range_reads_one_revision_in_slices() {
 #[test]
 fn a_small_request_never_pauses() {
     let shared = Shared::new(&many_keys(), interfere);
-    let response = at_once(Session::new(&shared).range(&get("k00100", "k00200")));
+    let response = run_without_pausing(Session::new(&shared).range(&get("k00100", "k00200")));
     assert_eq!((response.expect("reads").count, shared.counts()), (100, (0, 0)));
 }
 
@@ -153,7 +153,7 @@ fn the_conditions_and_ranges_of_a_transaction_share_their_slices() {
         ..success(vec![range; 8])
     };
     let shared = Shared::new(&kv, interfere);
-    let response = at_once(Session::new(&shared).read_txn(&request)).expect("reads");
+    let response = run_without_pausing(Session::new(&shared).read_txn(&request)).expect("reads");
     assert!(response.succeeded && Ok(response) == kv.read_txn(&request));
     assert_eq!(shared.counts().0, SLICES + 4);
 }
@@ -166,7 +166,7 @@ fn a_hash_pauses_between_keys_and_within_a_history() {
     }
     for kv in [many_keys(), one_key] {
         let shared = Shared::new(&kv, interfere);
-        assert_eq!(at_once(Session::new(&shared).hash(0)), kv.hash(0));
+        assert_eq!(run_without_pausing(Session::new(&shared).hash(0)), kv.hash(0));
         assert!(shared.counts().0 >= SLICES);
     }
 }
@@ -175,7 +175,7 @@ fn a_hash_pauses_between_keys_and_within_a_history() {
 fn a_read_notices_that_a_snapshot_replaced_the_state() {
     let shared = Shared::new(&many_keys(), |kv| *kv = Kv::new());
     let mut session = Session::new(&shared);
-    let _ = at_once(session.hash(0));
+    let _ = run_without_pausing(session.hash(0));
     assert!(!session.is_intact());
 }
 
@@ -200,7 +200,7 @@ fn a_large_write_is_invisible_until_it_is_complete() {
             request: Some(request),
             ..Command::default()
         };
-        let reply = at_once(apply_in_slices(&shared, &command));
+        let reply = run_without_pausing(apply_in_slices(&shared, &command));
         assert!(shared.counts().0 > SLICES);
 
         let mut after = before.clone();

@@ -6,7 +6,7 @@ use tribunal_proto::etcdserverpb::{Compare, response_op};
 use super::*;
 
 #[test]
-fn every_compare() {
+fn evaluates_every_kind_of_compare() {
     let kv = filled();
     let versions = TargetUnion::Version;
     let value = |text| TargetUnion::Value(bytes(text));
@@ -262,7 +262,7 @@ fn a_transaction_that_changes_nothing_makes_no_revision() {
 }
 
 #[test]
-fn nested_transactions_decide_before_anything_changes() {
+fn nested_conditions_are_evaluated_before_any_write() {
     let mut kv = filled();
     let absent = |key: &str| Compare {
         key: bytes(key),
@@ -292,7 +292,7 @@ fn nested_transactions_decide_before_anything_changes() {
 }
 
 #[test]
-fn what_reads_only() {
+fn identifies_read_only_transactions() {
     assert!(is_read_only(&TxnRequest::default()));
     assert!(is_read_only(&TxnRequest {
         failure: vec![op_get("a")],

@@ -51,7 +51,7 @@ async fn a_peer_that_responds_like_etcd_is_named_as_such() {
     let url = peer.urls(PEER).remove(0);
     let error = tokio::select! {
         () = serve => unreachable!(),
-        joined = ask_to_join(&url, &[], TIMEOUT, None) => joined.expect_err("it is no member"),
+        joined = ask_to_join(&url, &[], TIMEOUT, None) => joined.expect_err("it is no member").to_string(),
     };
     assert!(error.contains("looks like an etcd member"), "{error}");
 }

@@ -23,7 +23,7 @@ pub(super) async fn check(certificate: &[u8], from: IpAddr) -> io::Result<()> {
     }
     let all: Vec<String> = addresses.iter().map(IpAddr::to_string).chain(hosts.clone()).collect();
     let reverse = |address| dns_lookup::lookup_addr(&address).ok();
-    if spawn_blocking(move || belongs_to(&hosts, from, forward, reverse)).await? {
+    if spawn_blocking(move || belongs_to(&hosts, from, resolve_host, reverse)).await? {
         return Ok(());
     }
     Err(io::Error::other(format!(
@@ -32,7 +32,7 @@ pub(super) async fn check(certificate: &[u8], from: IpAddr) -> io::Result<()> {
     )))
 }
 
-fn forward(host: &str) -> Vec<IpAddr> {
+fn resolve_host(host: &str) -> Vec<IpAddr> {
     let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
     addresses.map(|address| address.ip()).collect()
 }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_belongs_to_a_name_by_either_lookup() {
+    fn address_matches_name_by_forward_or_reverse_lookup() {
         let address = IpAddr::from([127, 0, 0, 2]);
         let forward = |host: &str| Vec::from_iter((host == "forward.test").then_some(address));
         let reverse = |_| Some("n1.store.test.".to_owned());

@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::files::{self, Reloadable, TlsError};
 use super::name::host_of;
-use super::refusal::RejectionLog;
+use super::rejection_log::RejectionLog;
 use super::trusted::{AnyCertificate, OrTrusted};
 use super::{Side, TlsFiles, TlsLimits, TlsPolicy, own_files, roots};
 
@@ -92,11 +92,12 @@ fn config(
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(limits.provider()?)
         .with_protocol_versions(limits.versions(policy))
-        .map_err(|error| files::unusable(Path::new("TLS"), &error))?;
+        .map_err(|error| files::unusable_file_error(Path::new("TLS"), &error))?;
     let verifier: Arc<dyn ServerCertVerifier> = match authorities {
         Some(path) => {
             let verifier = WebPkiServerVerifier::builder_with_provider(roots(path)?, limits.provider()?).build();
-            let verifier: Arc<dyn ServerCertVerifier> = verifier.map_err(|error| files::unusable(path, &error))?;
+            let verifier: Arc<dyn ServerCertVerifier> =
+                verifier.map_err(|error| files::unusable_file_error(path, &error))?;
             Arc::new(OrTrusted {
                 authorities: files::certificates(path)?,
                 verifier,
@@ -111,7 +112,7 @@ fn config(
             let (chain, private) = files::identity(cert, key)?;
             builder
                 .with_client_auth_cert(chain, private)
-                .map_err(|error| files::unfit(cert, key, &error))?
+                .map_err(|error| files::key_mismatch_error(cert, key, &error))?
         }
     };
     config.alpn_protocols = vec![b"h2".to_vec()];

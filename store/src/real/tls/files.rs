@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use super::refusal::{VERSION_1, is_x509_v1_error};
+use super::rejection_log::{VERSION_1, is_x509_v1_error};
 
 /// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ pub enum TlsError {
     },
 }
 
-pub(super) fn unusable(path: &Path, why: &dyn Display) -> TlsError {
+pub(super) fn unusable_file_error(path: &Path, why: &dyn Display) -> TlsError {
     TlsError::Unusable {
         path: path.to_owned(),
         why: why.to_string(),
@@ -77,14 +77,14 @@ pub(super) fn unusable(path: &Path, why: &dyn Display) -> TlsError {
 }
 
 /// The error for a certificate and key that do not fit.
-pub(super) fn unfit(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError {
+pub(super) fn key_mismatch_error(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError {
     match error {
-        rustls::Error::InconsistentKeys(_) => unusable(
+        rustls::Error::InconsistentKeys(_) => unusable_file_error(
             key,
             &format_args!("it is not the key of the certificate in {}", cert.display()),
         ),
-        error if is_x509_v1_error(error) => unusable(cert, &format_args!("it is {VERSION_1}")),
-        error => unusable(cert, error),
+        error if is_x509_v1_error(error) => unusable_file_error(cert, &format_args!("it is {VERSION_1}")),
+        error => unusable_file_error(cert, error),
     }
 }
 
@@ -93,9 +93,11 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     let text = read(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     match certificates {
-        Ok(certificates) if certificates.is_empty() => Err(unusable(path, &"it holds no certificate in PEM")),
+        Ok(certificates) if certificates.is_empty() => {
+            Err(unusable_file_error(path, &"it holds no certificate in PEM"))
+        }
         Ok(certificates) => Ok(certificates),
-        Err(error) => Err(unusable(path, &error)),
+        Err(error) => Err(unusable_file_error(path, &error)),
     }
 }
 
@@ -106,7 +108,7 @@ pub(super) fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDe
     match lists {
         Ok(lists) if lists.is_empty() => Ok(vec![text.into()]),
         Ok(lists) => Ok(lists),
-        Err(error) => Err(unusable(path, &error)),
+        Err(error) => Err(unusable_file_error(path, &error)),
     }
 }
 
@@ -119,7 +121,7 @@ pub(super) fn identity(
     if let Some(warning) = readable_key_warning(key) {
         tracing::warn!("{warning}");
     }
-    let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unusable(key, &error))?;
+    let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unusable_file_error(key, &error))?;
     Ok((chain, private))
 }
 
@@ -159,7 +161,7 @@ impl<T: Clone> Reloadable<T> {
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         // Taken before the files are read, so that a concurrent change is noticed later.
-        let stamps = stamps(&paths);
+        let stamps = file_versions(&paths);
         let value = read()?;
         Ok(Self {
             paths,
@@ -172,7 +174,7 @@ impl<T: Clone> Reloadable<T> {
     /// microsecond, little compared with the cryptography of a connection.
     pub fn get(&self) -> T {
         let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamps = stamps(&self.paths);
+        let stamps = file_versions(&self.paths);
         if stamps != present.0 {
             match (self.read)() {
                 Ok(value) => {
@@ -193,7 +195,7 @@ impl<T: Clone> Reloadable<T> {
     }
 }
 
-fn stamps(paths: &[PathBuf]) -> Vec<Option<FileVersion>> {
+fn file_versions(paths: &[PathBuf]) -> Vec<Option<FileVersion>> {
     let stamp = |path: &PathBuf| {
         let metadata = fs::metadata(path).ok()?;
         Some((metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino()))

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::refusal::RejectionLog;
+use super::rejection_log::RejectionLog;
 use super::{Acceptor, Connection, Side, address};
 use crate::real::listener::{Listener, Socket};
 

@@ -7,14 +7,14 @@
 //! Source: etcd's documentation, "Transport security model"; `client/pkg/transport/listener.go`.
 
 mod address;
+mod auto_tls;
 mod connection;
 mod dial;
 mod files;
 mod incoming;
 mod limits;
-mod made;
 mod name;
-mod refusal;
+mod rejection_log;
 mod trusted;
 
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     /// Returns true if any certificates are configured.
-    pub(super) fn names_any(&self) -> bool {
+    pub(super) fn has_certificates(&self) -> bool {
         self.auto || self.client_cert_auth || self.cert_file.is_some() || self.trusted_ca_file.is_some()
     }
 }
@@ -109,7 +109,7 @@ impl Acceptor {
             Some(own) => own,
             None if files.auto => {
                 let hosts = urls.iter().filter_map(|url| host_of(url));
-                made::certificate(folder, hosts)?
+                auto_tls::certificate(folder, hosts)?
             }
             None => return Err(TlsError::NoCertificate { flags: side.prefix() }),
         };
@@ -127,7 +127,7 @@ impl Acceptor {
             let (chain, private) = files::identity(&cert, &key)?;
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(versions)
-                .map_err(|error| files::unusable(&cert, &error))?;
+                .map_err(|error| files::unusable_file_error(&cert, &error))?;
             // Authorities alone make a certificate mandatory, as in etcd.
             let builder = match &authorities {
                 None => builder.with_no_client_auth(),
@@ -139,7 +139,7 @@ impl Acceptor {
                         .allow_unknown_revocation_status()
                         .build();
                     let verifier: Arc<dyn ClientCertVerifier> =
-                        verifier.map_err(|error| files::unusable(path, &error))?;
+                        verifier.map_err(|error| files::unusable_file_error(path, &error))?;
                     builder.with_client_cert_verifier(Arc::new(OrTrusted {
                         authorities: files::certificates(path)?,
                         verifier,
@@ -148,7 +148,7 @@ impl Acceptor {
             };
             let mut config = builder
                 .with_single_cert(chain, private)
-                .map_err(|error| files::unfit(&cert, &key, &error))?;
+                .map_err(|error| files::key_mismatch_error(&cert, &key, &error))?;
             config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
             // A resumed session would not check again whether the client's certificate is still valid.
             config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -181,7 +181,9 @@ fn own_files(side: Side, files: &TlsFiles) -> Result<Option<(PathBuf, PathBuf)>,
 fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in files::certificates(path)? {
-        roots.add(certificate).map_err(|error| files::unusable(path, &error))?;
+        roots
+            .add(certificate)
+            .map_err(|error| files::unusable_file_error(path, &error))?;
     }
     Ok(Arc::new(roots))
 }

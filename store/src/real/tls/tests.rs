@@ -116,7 +116,7 @@ async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName
     match (served, dialled) {
         (Ok(name), Ok(_)) => Ok(name),
         (served, dialled) => {
-            let describe = |error: std::io::Error| refusal::of(&error, Side::Peer);
+            let describe = |error: std::io::Error| rejection_log::of(&error, Side::Peer);
             let [here, there] = [served.map(drop), dialled.map(drop)].map(|end| end.err().map(describe));
             Err(format!("{} | {}", here.unwrap_or_default(), there.unwrap_or_default()))
         }
@@ -132,7 +132,7 @@ fn open(files: &TlsFiles) -> Result<Acceptor, TlsError> {
 }
 
 #[tokio::test]
-async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
+async fn accepts_only_certificates_from_trusted_ca() {
     let authority = Authority::new();
     for (name, until) in [("server", 2999), ("alice", 2999), ("late", 2001)] {
         authority.sign(name, until);
@@ -204,7 +204,7 @@ async fn certificates_of_an_authority_are_taken_and_all_others_refused() {
 }
 
 #[tokio::test]
-async fn changed_files_are_read_again_and_wrong_ones_are_not_used() {
+async fn reloads_changed_certificates_and_ignores_invalid_ones() {
     let authority = Authority::new();
     authority.sign("server", 2001);
     authority.sign("alice", 2999);
@@ -220,7 +220,7 @@ async fn changed_files_are_read_again_and_wrong_ones_are_not_used() {
 }
 
 #[test]
-fn what_cannot_protect_anybody_is_refused_with_its_remedy() {
+fn rejects_unusable_tls_settings_with_advice() {
     let authority = Authority::new();
     authority.sign("server", 2999);
     let good = authority.files("server");
@@ -309,7 +309,7 @@ async fn versions_and_cipher_suites_can_be_chosen() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_made_once() {
+async fn auto_tls_certificate_is_generated_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = TlsFiles {
         auto: true,
@@ -374,7 +374,7 @@ fn a_version_1_certificate_is_rejected_with_the_command_that_reissues_it() {
 
     let own = open(&authority.files("old")).map(drop).expect_err("version 1");
     let shown = rustls::server::ParsedCertificate::try_from(&certificate).map(drop);
-    let shown = refusal::of(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
+    let shown = rejection_log::of(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
     for message in [own.to_string(), shown] {
         assert!(
             message.contains("version 1") && message.contains("-extfile"),
@@ -384,7 +384,7 @@ fn a_version_1_certificate_is_rejected_with_the_command_that_reissues_it() {
 }
 
 #[tokio::test]
-async fn the_newest_version_can_be_limited() {
+async fn maximum_tls_version_is_configurable() {
     let authority = Authority::new();
     authority.sign("server", 2999);
     let mut files = authority.files("server");

@@ -1,0 +1,463 @@
+//! Decides whether a member may begin, or continue.
+//!
+//! **An empty directory** belongs to a new member, or to one that lost everything. Such a member makes no promises
+//! before the others have said which it is. It introduces itself with its directory's id ([`crate::folder`]), and each
+//! of them remembers the first id of every member permanently. It begins when more than half of the others know it by
+//! its current directory: any two such groups share a member, so once it has begun, no other directory of the same member
+//! ever gets that far. If one of them knows another directory, the member has lost its data, and refuses.
+//!
+//! **In a new cluster** no member knows any directory yet. There a majority of the founders is enough, itself included,
+//! as long as none of them holds anything but the founding; it waits a little for the others. That leaves one gap,
+//! which no member could close: two founders serve and a third was never started, one of the two loses its directory
+//! and the other one is down. So every founder should be started once before a cluster is relied upon.
+//!
+//! **A directory with a log** may be an older copy as a whole. A leader knows what a member has acknowledged to it, so
+//! a starting member asks the others once, and refuses if it has less. It does not wait for those that do not answer at
+//! once: when a whole cluster restarts, no one answers.
+//!
+//! Members of an earlier version do not support this. They count as if they knew the new member's directory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::ServerState;
+use openraft_rt::{AsyncRuntime, Select2, WatchReceiver as _};
+use tribunal_env::{CallError, Env, Transport as _};
+use tribunal_history::{MemberId, Term};
+
+use super::membership::match_index;
+use crate::consensus::node::Node;
+use crate::consensus::peer::handler::unknown_method;
+use crate::consensus::progress::Progress;
+use crate::consensus::wire::{self, HandshakeRequest, HandshakeResponse};
+use crate::folder::Folder;
+use crate::wal::WalError;
+
+/// Number of election timeouts for which a founder waits for silent members, before it begins without them.
+const FOUNDER_WAIT_ELECTIONS: u32 = 2;
+
+/// The decision whether a member takes part.
+pub(in crate::consensus) struct AdmissionGate<E: Env> {
+    state: Mutex<AdmissionState>,
+    /// [`DECIDED`], [`REFUSED`], or 0 before a decision.
+    decided: Progress<E>,
+}
+
+/// The member takes part, or refuses to.
+const DECIDED: u64 = 1;
+/// The member refuses, perhaps after it took part for a while.
+const REFUSED: u64 = 2;
+
+enum AdmissionState {
+    Waits(String),
+    Begun,
+    Refused(String),
+}
+
+impl<E: Env> AdmissionGate<E> {
+    pub(in crate::consensus) fn new() -> Self {
+        Self {
+            state: Mutex::new(AdmissionState::Waits(
+                "its first contact with the other members".to_owned(),
+            )),
+            decided: Progress::new(0),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, AdmissionState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::consensus) fn open(&self) {
+        *self.lock() = AdmissionState::Begun;
+        self.decided.set(DECIDED);
+    }
+
+    /// Makes the member refuse to take part from now on; the first reason is kept.
+    pub(in crate::consensus) fn refuse(&self, why: String) {
+        let mut state = self.lock();
+        if !matches!(*state, AdmissionState::Refused(_)) {
+            *state = AdmissionState::Refused(why);
+        }
+        drop(state);
+        self.decided.set(REFUSED);
+    }
+
+    fn wait(&self, what: String) {
+        *self.lock() = AdmissionState::Waits(what);
+    }
+}
+
+/// The other members' answers so far.
+#[derive(Debug, Default)]
+struct HandshakeResults {
+    /// Members that know this one by its current directory.
+    confirmed_by: BTreeSet<u64>,
+    /// Members that confirmed this in the last round.
+    present: BTreeSet<u64>,
+    /// The members, after the index of the entry that lists them.
+    members: (u64, Vec<u64>),
+    has_data: bool,
+    /// Members that did not answer, with the reason.
+    unreachable: BTreeMap<u64, String>,
+}
+
+/// The decision that follows from the responses.
+#[derive(Debug, PartialEq, Eq)]
+enum Decision {
+    Begin,
+    Wait,
+}
+
+impl HandshakeResults {
+    fn decide(&self, others: &BTreeSet<u64>, founds: bool, in_grace_period: bool) -> Decision {
+        let confirmed_by = self.confirmed_by.intersection(others).count();
+        // Two majorities of the other members overlap, so at most one directory per member ever passes this test.
+        let is_known = 2 * confirmed_by > others.len();
+        let present = self.present.intersection(others).count();
+        let is_majority = 2 * (present + 1) > others.len() + 1;
+        // In a new cluster nothing can have been lost yet, so a quorum that includes this member is enough.
+        if is_known || founds && (others.is_empty() || is_majority && !self.has_data && !in_grace_period) {
+            Decision::Begin
+        } else {
+            Decision::Wait
+        }
+    }
+}
+
+impl<E: Env> Node<E> {
+    /// Returns true if the member takes part. Before that it makes no promises.
+    pub fn has_begun(&self) -> bool {
+        matches!(*self.inner.gate.lock(), AdmissionState::Begun)
+    }
+
+    /// Returns true if the member refuses to take part, because its directory or its data are not fit.
+    pub fn has_refused(&self) -> bool {
+        matches!(*self.inner.gate.lock(), AdmissionState::Refused(_))
+    }
+
+    /// Waits until the member takes part; never returns if it refuses to.
+    pub async fn begun(&self) {
+        // An error means that this member is gone.
+        let _ = self.inner.gate.decided.reaches(DECIDED).await;
+        if !self.has_begun() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Describes what the member waits for before it takes part, or returns `None` if it does not wait.
+    pub fn waits_for(&self) -> Option<String> {
+        match &*self.inner.gate.lock() {
+            AdmissionState::Waits(what) => Some(what.clone()),
+            AdmissionState::Begun | AdmissionState::Refused(_) => None,
+        }
+    }
+
+    /// Waits until the member refuses to take part; never returns if it does not.
+    pub(in crate::consensus) async fn wait_until_refused(&self) -> String {
+        let _ = self.inner.gate.decided.reaches(REFUSED).await;
+        let refused = match &*self.inner.gate.lock() {
+            AdmissionState::Refused(why) => Some(why.clone()),
+            AdmissionState::Waits(_) | AdmissionState::Begun => None,
+        };
+        match refused {
+            Some(why) => why,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Introduces this member to all others, including later ones, and lets it begin when they agree.
+    pub(in crate::consensus) async fn run_handshakes(self) {
+        let Some(folder) = &self.inner.folder else { return };
+        let own = self.inner.own.0;
+        let election = self.inner.settings.election;
+        let founds = self.inner.settings.joining.is_none();
+        let grace_period_end = self.now() + FOUNDER_WAIT_ELECTIONS * election;
+        let mut metrics = self.raft().server_metrics();
+        let mut results = HandshakeResults::default();
+        while !self.has_refused() {
+            let others = self.other_members(&results);
+            let introduction = HandshakeRequest {
+                member: own,
+                instance: folder.instance(),
+                has_begun: self.has_begun(),
+            };
+            // Until it is admitted, it asks every member again, because they may have received data since.
+            let is_met = |other: &u64| introduction.has_begun && results.confirmed_by.contains(other);
+            let unmet: Vec<u64> = others.iter().copied().filter(|other| !is_met(other)).collect();
+            let answers = handshake_with_all(self.env(), &unmet, introduction, election).await;
+            results.present.clear();
+            for (other, answer) in answers {
+                match answer {
+                    Ok(answer) if self.was_refounded_by(folder, &answer.own).await => return,
+                    Ok(answer) if answer.known == introduction.instance => {
+                        results.has_data |= answer.has_data;
+                        results.members = std::mem::take(&mut results.members).max(answer.members);
+                        // Record the peer's directory too, so that this member can detect if that one is wiped.
+                        let HandshakeRequest {
+                            member,
+                            instance,
+                            has_begun,
+                        } = answer.own;
+                        match folder.meet(member, instance, has_begun).await {
+                            Ok(_) => {
+                                results.confirmed_by.insert(other);
+                                results.present.insert(other);
+                                results.unreachable.remove(&other);
+                            }
+                            // A full disk is no reason to stop: the member is asked again later, and noted then.
+                            Err(error) => {
+                                results.unreachable.insert(other, error.to_string());
+                            }
+                        }
+                    }
+                    Ok(_) if !introduction.has_begun => {
+                        let why = format!(
+                            "its folder is empty, and member {own:x} has been there before: {other:x} remembers another \
+                             folder of it. {}",
+                            self.inner.settings.remedy(Some(self.inner.own))
+                        );
+                        return self.inner.gate.refuse(why);
+                    }
+                    Ok(_) => {}
+                    Err(CallError::Refused(why)) if why == unknown_method(wire::INTRODUCE) => {
+                        results.confirmed_by.insert(other);
+                    }
+                    Err(error) => {
+                        results.unreachable.insert(other, error.to_string());
+                    }
+                }
+            }
+            let others = self.other_members(&results);
+            let (_, members) = &results.members;
+            if !self.has_begun() && founds && !members.is_empty() && !members.contains(&own) {
+                let remedy = self.inner.settings.remedy(Some(self.inner.own));
+                return self.inner.gate.refuse(format!("member {own:x} was removed. {remedy}"));
+            }
+            if !self.has_begun() {
+                match results.decide(&others, founds, self.now() < grace_period_end) {
+                    Decision::Begin => {
+                        if let Err(error) = self.begin().await {
+                            return self.inner.gate.refuse(error.to_string());
+                        }
+                    }
+                    Decision::Wait => self.inner.gate.wait(results.describe_missing(&others)),
+                }
+            }
+            let is_done = others.is_subset(&results.confirmed_by);
+            let pause = if self.has_begun() {
+                election
+            } else {
+                self.inner.settings.heartbeat
+            };
+            let changed = async { metrics.changed().await.is_ok() };
+            let goes_on = if is_done && self.has_begun() {
+                changed.await
+            } else {
+                match E::Runtime::select2(changed, E::Runtime::sleep(pause)).await {
+                    Select2::First(goes_on) => {
+                        // Pause anyway, so that a burst of changes does not cause a burst of handshakes.
+                        E::Runtime::sleep(pause).await;
+                        goes_on
+                    }
+                    Select2::Second(()) => true,
+                }
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    /// Returns true if another member has begun with a new directory while this one was away. No member does so alone:
+    /// a majority has lost its data and founded the cluster again. This member then stops taking part.
+    pub(in crate::consensus) async fn was_refounded_by(&self, folder: &Folder<E>, other: &HandshakeRequest) -> bool {
+        let is_lost = other.has_begun && folder.is_replaced(other.member, other.instance).await;
+        if is_lost {
+            self.stop_as_diverged(&refounded_message(other.member));
+        }
+        is_lost
+    }
+
+    /// Returns the other members: from the log, else from the others' answers, else from the settings.
+    fn other_members(&self, results: &HandshakeResults) -> BTreeSet<u64> {
+        let own = self.inner.own.0;
+        let by_log: BTreeSet<u64> = {
+            let metrics = self.raft().server_metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.nodes().map(|(id, _)| *id).collect()
+        };
+        let mut others = if !by_log.is_empty() {
+            by_log
+        } else if !results.members.1.is_empty() {
+            results.members.1.iter().copied().collect()
+        } else if self.inner.settings.joining.is_none() {
+            self.inner.settings.initial_members().map(|(id, _)| id.0).collect()
+        } else {
+            self.env()
+                .transport()
+                .members()
+                .into_iter()
+                .map(|member| member.0)
+                .collect()
+        };
+        others.remove(&own);
+        others
+    }
+
+    /// Answers a member that introduces itself; `None` if this one keeps no record of directories.
+    pub(in crate::consensus) async fn handle_handshake(
+        &self,
+        other: HandshakeRequest,
+    ) -> Result<Option<HandshakeResponse>, WalError> {
+        let Some(folder) = &self.inner.folder else {
+            return Ok(None);
+        };
+        if self.was_refounded_by(folder, &other).await {
+            return Err(WalError::Stopped(refounded_message(other.member)));
+        }
+        let known = folder.meet(other.member, other.instance, other.has_begun).await?;
+        let own = HandshakeRequest {
+            member: self.inner.own.0,
+            instance: folder.instance(),
+            has_begun: self.has_begun(),
+        };
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = &metrics.membership_config;
+        let leads = metrics.state == ServerState::Leader;
+        let acknowledged = match_index(&metrics, other.member).filter(|_| leads);
+        Ok(Some(HandshakeResponse {
+            known,
+            own,
+            has_data: self.inner.log.next_index() > 1,
+            members: (
+                membership.log_id().map_or(0, |entry| entry.index + 1),
+                membership.nodes().map(|(id, _)| *id).collect(),
+            ),
+            acknowledged: acknowledged.map(|index| (metrics.current_term, index)),
+        }))
+    }
+}
+
+impl HandshakeResults {
+    /// Describes the responses that are missing.
+    fn describe_missing(&self, others: &BTreeSet<u64>) -> String {
+        if others.is_empty() {
+            return "a member that can confirm that it is new, but knows of none".to_owned();
+        }
+        let unreachable = others.difference(&self.confirmed_by).map(|other| {
+            let why = self.unreachable.get(other).map_or("not contacted yet", String::as_str);
+            format!("{other:x} ({why})")
+        });
+        let unreachable: Vec<String> = unreachable.collect();
+        format!("these members to confirm that it is new: {}", unreachable.join(", "))
+    }
+}
+
+/// Returns the refusal of a member that was away while a majority began anew.
+pub(in crate::consensus) fn refounded_message(other: u64) -> String {
+    format!("member {other:x} has lost its data and founded the cluster anew with others while this member was away")
+}
+
+/// Introduces a member to several others concurrently.
+pub(in crate::consensus) async fn handshake_with_all<E: Env>(
+    env: &E,
+    others: &[u64],
+    introduction: HandshakeRequest,
+    within: Duration,
+) -> Vec<(u64, Result<HandshakeResponse, CallError>)> {
+    let body = wire::encode(&introduction);
+    let ask = |other: u64| {
+        let body = body.clone();
+        async move {
+            let transport = env.transport();
+            let answer = transport.call(MemberId(other), wire::INTRODUCE, body, within).await;
+            let answer = answer.and_then(|bytes| {
+                let met = wire::decode::<HandshakeResponse>(wire::INTRODUCE, &bytes);
+                met.map_err(|error| CallError::TimedOut(error.to_string()))
+            });
+            (other, answer)
+        }
+    };
+    join_all(others.iter().map(|other| ask(*other))).await
+}
+
+/// Returns the reason if a leader has an acknowledgement that this directory lacks. The directory has its last vote in
+/// `term`, and every entry before `next`. A deposed leader does not know what was truncated since.
+pub(in crate::consensus) fn missing_acknowledged_entry(
+    term: Term,
+    next: u64,
+    answers: &[(u64, Result<HandshakeResponse, CallError>)],
+) -> Option<String> {
+    answers.iter().find_map(|(other, answer)| {
+        let (under, index) = answer.as_ref().ok()?.acknowledged?;
+        // A leader of an older term is ignored: a later one may have truncated what was acknowledged to it.
+        (Term(under) >= term && index >= next).then(|| {
+            format!(
+                "its log ends before entry {next}, and it acknowledged entry {index} to {other:x}: the folder is an older \
+                 copy"
+            )
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn results(confirmed_by: &[u64], has_data: bool) -> HandshakeResults {
+        HandshakeResults {
+            confirmed_by: confirmed_by.iter().copied().collect(),
+            present: confirmed_by.iter().copied().collect(),
+            has_data,
+            ..HandshakeResults::default()
+        }
+    }
+
+    #[test]
+    fn new_member_is_admitted_once_most_peers_know_it() {
+        let others = BTreeSet::from([1, 2]);
+        let decide = |confirmed_by: &[u64], founds, in_grace_period| {
+            results(confirmed_by, true).decide(&others, founds, in_grace_period)
+        };
+        assert_eq!(decide(&[1, 2], true, true), Decision::Begin);
+        assert_eq!(decide(&[1, 2], false, false), Decision::Begin);
+        assert_eq!(
+            decide(&[1], true, false),
+            Decision::Wait,
+            "the other one may know better"
+        );
+        assert_eq!(decide(&[1, 9], true, false), Decision::Wait, "9 is no member");
+        let four = BTreeSet::from([1, 2, 3, 4]);
+        assert_eq!(results(&[1, 2], true).decide(&four, true, false), Decision::Wait);
+        assert_eq!(results(&[1, 2, 4], true).decide(&four, true, false), Decision::Begin);
+    }
+
+    #[test]
+    fn initial_members_start_without_a_late_member() {
+        let others = BTreeSet::from([1, 2]);
+        assert_eq!(
+            results(&[1], false).decide(&others, true, true),
+            Decision::Wait,
+            "for a moment"
+        );
+        assert_eq!(results(&[1], false).decide(&others, true, false), Decision::Begin);
+        assert_eq!(results(&[], false).decide(&others, true, false), Decision::Wait);
+        assert_eq!(
+            results(&[1], false).decide(&others, false, false),
+            Decision::Wait,
+            "it joins a cluster"
+        );
+        assert_eq!(
+            results(&[], false).decide(&BTreeSet::new(), true, true),
+            Decision::Begin
+        );
+        assert_eq!(
+            results(&[], false).decide(&BTreeSet::new(), false, false),
+            Decision::Wait
+        );
+    }
+}

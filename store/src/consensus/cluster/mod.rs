@@ -1,0 +1,7 @@
+//! Cluster membership: IDs, admission of members, membership changes and mixed versions.
+
+pub(super) mod admission;
+pub(super) mod capability;
+pub(super) mod force_new;
+pub(super) mod identity;
+mod membership;

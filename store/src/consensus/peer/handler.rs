@@ -1,0 +1,343 @@
+//! The handler of calls from other members.
+
+use bytes::Bytes;
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
+use tribunal_env::{Clock as _, Env};
+use tribunal_history::{MemberId, Term};
+
+use super::assembly::Assembled;
+use crate::auth::Caller;
+use crate::consensus::node::Node;
+use crate::consensus::requests::lease;
+use crate::consensus::storage::machine::{as_snapshot, log_digest_of};
+use crate::consensus::types::Types;
+use crate::consensus::wire::{
+    self, AppendPiece, AppendPieceResponse, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest,
+    InstallRequest, InstallResponse, MemberDetails, MemberStatus, ProposeResponse, SnapshotChunk,
+};
+use crate::defect::Defect;
+use crate::points;
+use crate::service::{Code, Consensus as _, Context};
+use crate::wal::snapshot::{ContentId, SnapshotReceiver, StoredSnapshot};
+use crate::wal::{Position, WalError};
+
+/// Calls whose responses are promises, or rest on promises. A member that has not begun makes none.
+const RAFT_METHODS: [&str; 7] = [
+    wire::APPEND,
+    wire::APPEND_PIECE,
+    wire::VOTE,
+    wire::PRE_VOTE,
+    wire::PIECE,
+    wire::INSTALL,
+    wire::TRANSFER,
+];
+
+type InstallResult<E> = Result<InstallResponse<SnapshotResponse<Types<E>>>, HandlerError>;
+
+/// Answers the calls of other members; every transport delivers to it.
+#[derive(Clone)]
+pub struct PeerHandler<E: Env> {
+    node: Node<E>,
+}
+
+/// The reason why a call has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HandlerError {
+    /// The call was not executed.
+    #[error("{0}")]
+    Refused(String),
+    /// The call may have been executed, at least in part.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl<E: Env> PeerHandler<E> {
+    /// Creates the handler of a node.
+    pub fn new(node: Node<E>) -> Self {
+        Self { node }
+    }
+
+    pub(crate) fn env(&self) -> &E {
+        self.node.env()
+    }
+
+    /// Executes a call. The evidence for the response is written before this returns.
+    pub async fn call(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
+        let answer = self.dispatch(method, body).await?;
+        self.node
+            .env()
+            .settle()
+            .await
+            .map_err(|error| HandlerError::Failed(format!("cannot write evidence: {error}")))?;
+        points::linger(self.node.env(), points::PEER_BEFORE_ANSWER).await;
+        Ok(answer)
+    }
+
+    async fn dispatch(&self, method: &str, body: Bytes) -> Result<Bytes, HandlerError> {
+        let raft = self.node.raft();
+        if RAFT_METHODS.contains(&method) && !self.node.has_begun() {
+            let why = format!("{} waits until it is known to be new", self.node.id());
+            return Err(HandlerError::Refused(why));
+        }
+        match method {
+            wire::APPEND => self.append(&body, false).await,
+            wire::APPEND_PIECE => {
+                let piece: AppendPiece = decode_request(method, &body)?;
+                let assembled = self.node.inner.assembly.add(&piece);
+                let response = match assembled.map_err(refused)? {
+                    Assembled::Partial(received) => AppendPieceResponse::Received(received),
+                    Assembled::Complete(body) => {
+                        AppendPieceResponse::Executed(Box::pin(self.append(&body, true)).await?)
+                    }
+                };
+                Ok(wire::encode(&response))
+            }
+            wire::VOTE => {
+                let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
+                self.refuse_removed(&request)?;
+                let answer = raft.vote(request).await.map_err(|e| failed(&e))?;
+                Ok(wire::encode(&answer))
+            }
+            wire::PRE_VOTE => {
+                let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
+                self.refuse_removed(&request)?;
+                let answer = raft.pre_vote(request).await.map_err(|e| failed(&e))?;
+                Ok(wire::encode(&(answer, self.node.inner.log.log_digest())))
+            }
+            wire::PIECE => {
+                let piece: SnapshotChunk = decode_request(method, &body)?;
+                let came = Box::pin(self.receive(piece)).await.map_err(|e| failed(&e))?;
+                Ok(wire::encode(&came))
+            }
+            wire::INSTALL => {
+                let request: InstallRequest = decode_request(method, &body)?;
+                Ok(wire::encode(&Box::pin(self.install(request)).await?))
+            }
+            wire::TRANSFER => {
+                let request: TransferLeaderRequest<Types<E>> = decode_request(method, &body)?;
+                let answer = Box::pin(raft.handle_transfer_leader(request))
+                    .await
+                    .map_err(|e| failed(&e))?;
+                Ok(wire::encode(&answer))
+            }
+            wire::PROPOSE => {
+                let forwarded: ForwardedCommand = decode_request(method, &body)?;
+                Ok(wire::encode(&Box::pin(self.propose(forwarded)).await))
+            }
+            wire::READ_INDEX => {
+                let within_ms: u64 = decode_request(method, &body)?;
+                Ok(wire::encode(&self.node.read_index_for_peer(within_ms).await))
+            }
+            wire::LOG_END => Ok(wire::encode(&self.node.inner.log.next_index())),
+            wire::LEASE => {
+                let question: lease::LeaseQuery = decode_request(method, &body)?;
+                let deadline = self.node.deadline(Context::default());
+                Ok(wire::encode(
+                    &Box::pin(self.node.handle_lease_query(question, deadline)).await,
+                ))
+            }
+            wire::MEET => {
+                let (details, level): (MemberDetails, u32) =
+                    wire::decode_with_trailer(method, &body).map_err(refused)?;
+                self.node.keep(details, level);
+                Ok(wire::encode(&(self.node.details(), self.node.inner.capability)))
+            }
+            wire::CHANGE => {
+                let forwarded: ForwardedChange = decode_request(method, &body)?;
+                Ok(wire::encode(&Box::pin(self.node.change_for_peer(forwarded)).await))
+            }
+            wire::STANDING => {
+                let member: u64 = decode_request(method, &body)?;
+                Ok(wire::encode(&self.node.member_status(member)))
+            }
+            wire::COMPARE => {
+                let comparison: CompareRequest = decode_request(method, &body)?;
+                Ok(wire::encode(&self.node.handle_compare(comparison).await))
+            }
+            wire::NO_SPACE => {
+                self.node.handle_space_alarm(decode_request(method, &body)?).await;
+                Ok(Bytes::new())
+            }
+            wire::INTRODUCE => {
+                let introduction: HandshakeRequest = decode_request(method, &body)?;
+                let met = self.node.handle_handshake(introduction).await.map_err(|e| failed(&e))?;
+                let met = met.ok_or_else(|| HandlerError::Refused(unknown_method(method)))?;
+                Ok(wire::encode(&met))
+            }
+            wire::JOIN => {
+                let peer_urls: Vec<String> = decode_request(method, &body)?;
+                // A member that lags may still know the removed member that had these URLs: it must not come back.
+                let now = Box::pin(self.node.read_barrier(Context::default())).await;
+                now.map_err(|error| HandlerError::Refused(error.text))?;
+                let neighbours = self.node.members().into_iter();
+                let neighbours: Vec<_> = neighbours.map(|member| (member.id.0, member.peer_urls)).collect();
+                Ok(wire::encode(&(self.node.join_response(peer_urls), neighbours)))
+            }
+            _ => Err(HandlerError::Refused(unknown_method(method))),
+        }
+    }
+
+    async fn append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
+        let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
+            wire::decode_with_trailer(wire::APPEND, body).map_err(refused)?;
+        if !is_assembled && !request.entries.is_empty() {
+            self.node.inner.assembly.release_complete();
+        }
+
+        // openraft assumes that committed entries never conflict, so check that before it sees the request.
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let agreed = self.node.check_committed_entries(
+            Term(request.vote.leader_id.term),
+            request.prev_log_id.into_iter().chain(entries),
+        );
+        agreed.map_err(refused)?;
+        if let Some(before) = before {
+            self.node.check_log_prefix(before).map_err(refused)?;
+        }
+
+        let response = self.node.raft().append_entries(request).await;
+        Ok(wire::encode(&response.map_err(|e| failed(&e))?))
+    }
+
+    /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
+    /// another snapshot replaces it.
+    async fn receive(&self, piece: SnapshotChunk) -> Result<u64, WalError> {
+        let snapshots = self.node.snapshots();
+        // Held during the write, so that a repeated piece waits for a slow disk instead of starting over.
+        let mut slot = self.node.inner.incoming.lock().await;
+        let mut incoming = match slot.take_if(|(content, _)| *content == piece.content) {
+            Some((_, incoming)) => incoming,
+            None if piece.offset > 0 => return Ok(0),
+            None => {
+                if let Some((_, other)) = slot.take() {
+                    snapshots.discard(other.name()).await?;
+                }
+                tracing::info!("receiving a snapshot from the leader");
+                snapshots.receive().await?
+            }
+        };
+
+        // Pieces may be duplicated or reordered.
+        if piece.offset == incoming.length()
+            && let Err(error) = incoming.write(piece.bytes).await
+        {
+            tracing::error!(%error, "cannot save the leader's snapshot");
+            snapshots.discard(incoming.name()).await?;
+            return Err(error);
+        }
+        let received = incoming.length();
+        *slot = Some((piece.content, incoming));
+        Ok(received)
+    }
+
+    /// Checks the received snapshot and passes it to consensus. Until consensus has kept it, only a temporary file has
+    /// changed.
+    async fn install(&self, request: InstallRequest) -> InstallResult<E> {
+        let snapshots = self.node.snapshots();
+        // Held to the end, so that a repeated request waits for the installation.
+        let mut slot = self.node.inner.incoming.lock().await;
+        let Some((_, incoming)) = slot.take_if(|(content, _)| *content == request.content) else {
+            if self.node.has(Defect::StaleSnapshotInstalled) {
+                self.reinstall_snapshot(request.content).await.map_err(|e| failed(&e))?;
+            }
+            // If it is installed already, consensus declines it, and the leader need not send it again.
+            return match snapshots.current().filter(|current| current.id() == request.content) {
+                Some(current) => self.offer_snapshot(&request, current).await,
+                None => Ok(InstallResponse::Missing),
+            };
+        };
+
+        let name = incoming.name().to_owned();
+        let response = self.verify_and_offer(&request, incoming).await;
+        // Consensus may have declined the snapshot. If it was kept, it has another name.
+        snapshots.discard(&name).await.map_err(|e| failed(&e))?;
+        response
+    }
+
+    async fn verify_and_offer(&self, request: &InstallRequest, incoming: SnapshotReceiver<E>) -> InstallResult<E> {
+        if incoming.length() != request.length {
+            return Ok(InstallResponse::Missing);
+        }
+        match incoming.finish().await {
+            Ok(stored) if stored.id() == request.content => self.offer_snapshot(request, stored).await,
+            Ok(_) | Err(WalError::Corrupt { .. } | WalError::Version { .. }) => Ok(InstallResponse::Missing),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
+    /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
+    async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult<E> {
+        let log_digest = log_digest_of(&stored).map_err(|e| failed(&e))?;
+        self.node.check_log_digest(&log_digest).map_err(refused)?;
+        let snapshot = as_snapshot(stored).map_err(|e| failed(&e))?;
+        let agreed = self
+            .node
+            .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
+        agreed.map_err(refused)?;
+
+        if self.node.has(Defect::StaleSnapshotInstalled) {
+            let late = self.node.inner.machine.install_stale_snapshot(&snapshot).await;
+            late.map_err(|e| failed(&e))?;
+        }
+        let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
+        Ok(InstallResponse::Answered(installed.map_err(|e| failed(&e))?))
+    }
+
+    /// Planted defect `stale-snapshot-installed`: a repeated request installs the snapshot again.
+    async fn reinstall_snapshot(&self, content: ContentId) -> Result<(), std::io::Error> {
+        match self.node.snapshots().current() {
+            Some(current) if current.id() == content => {
+                self.node
+                    .inner
+                    .machine
+                    .install_stale_snapshot(&as_snapshot(current)?)
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn refuse_removed(&self, request: &VoteRequest<Types<E>>) -> Result<(), HandlerError> {
+        let candidate = request.vote.leader_id.voted_for;
+        if self.node.member_status(candidate) == MemberStatus::Removed {
+            let why = format!("{} was removed from the cluster", MemberId(candidate));
+            return Err(HandlerError::Refused(why));
+        }
+        Ok(())
+    }
+
+    async fn propose(&self, forwarded: ForwardedCommand) -> ProposeResponse {
+        if let Err(error) = forwarded.command.command() {
+            return ProposeResponse::Failed {
+                code: Code::Internal as u32,
+                text: format!("a malformed command was forwarded: {error}"),
+            };
+        }
+        let within = std::time::Duration::from_millis(forwarded.within_ms);
+        // The command itself contains the original caller.
+        let context = Context {
+            operation: forwarded.operation,
+            caller: Caller::Member,
+            deadline: Some(self.node.env().clock().monotonic() + within),
+            forwarded: true,
+        };
+        self.node.propose_for_peer(context, forwarded.command).await
+    }
+}
+
+/// Returns the error for a call that this version does not know.
+pub(in crate::consensus) fn unknown_method(method: &str) -> String {
+    format!("there is no method {method:?}")
+}
+
+fn refused(error: impl std::error::Error) -> HandlerError {
+    HandlerError::Refused(error.to_string())
+}
+
+fn failed(error: &dyn std::fmt::Display) -> HandlerError {
+    HandlerError::Failed(error.to_string())
+}
+
+fn decode_request<T: serde::de::DeserializeOwned>(method: &str, body: &[u8]) -> Result<T, HandlerError> {
+    wire::decode(method, body).map_err(refused)
+}

@@ -1,0 +1,8 @@
+//! Client requests: writes, linearizable reads, leases and health checks, and the limits on them.
+
+mod health;
+pub(super) mod lease;
+pub(super) mod limits;
+pub(super) mod quota;
+pub(super) mod read;
+mod write;
