@@ -8,19 +8,19 @@ use tribunal_history::{
     Outcome, ProcessId, Select, Seq, Term, Value,
 };
 
-fn checked(history: &History) -> HistoryVerdict {
+fn check_registers(history: &History) -> HistoryVerdict {
     check("register", &history.events, &Options::default()).expect("a history of registers")
 }
 
 fn only_finding(history: &History) -> Finding {
-    let mut verdict = checked(history);
+    let mut verdict = check_registers(history);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     assert_eq!(verdict.findings.len(), 1, "{:#?}", verdict.findings);
     verdict.findings.pop().expect("counted")
 }
 
 #[test]
-fn a_good_history_holds_and_says_what_was_counted() {
+fn valid_history_passes_with_operation_counts() {
     let mut history = History::default();
     history
         .write(0, "a", 1)
@@ -28,7 +28,7 @@ fn a_good_history_holds_and_says_what_was_counted() {
         .cas(0, "a", 1, 2, swapped())
         .cas(1, "a", 1, 3, differs(2))
         .read(1, "b", Value::Null);
-    let verdict = checked(&history);
+    let verdict = check_registers(&history);
     assert_eq!(verdict.outcome, Outcome::Pass);
     assert_eq!(
         verdict.detail,
@@ -40,8 +40,8 @@ fn a_good_history_holds_and_says_what_was_counted() {
 fn a_history_that_observes_nothing_is_vacuous() {
     let mut history = History::default();
     history.write(0, "a", 1);
-    assert_eq!(checked(&history).outcome, Outcome::Vacuous);
-    assert_eq!(checked(&History::default()).outcome, Outcome::Vacuous);
+    assert_eq!(check_registers(&history).outcome, Outcome::Vacuous);
+    assert_eq!(check_registers(&History::default()).outcome, Outcome::Vacuous);
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn an_indeterminate_operation_may_take_effect_late_or_never() {
             .info(1)
             .read(0, "a", 1)
             .read(0, "a", seen);
-        assert_eq!(checked(&history).outcome, Outcome::Pass, "{seen}");
+        assert_eq!(check_registers(&history).outcome, Outcome::Pass, "{seen}");
     }
 }
 
-fn isolation(seq: u64, time_ns: u64, action: NemesisAction, detail: &str) -> Event {
+fn isolation_event(seq: u64, time_ns: u64, action: NemesisAction, detail: &str) -> Event {
     Event::Nemesis(NemesisEvent {
         seq: Seq(seq),
         time_ns,
@@ -74,7 +74,7 @@ fn isolation(seq: u64, time_ns: u64, action: NemesisAction, detail: &str) -> Eve
     })
 }
 
-fn leader(seq: u64, time_ns: u64, node: u16, term: u64) -> Event {
+fn leader_event(seq: u64, time_ns: u64, node: u16, term: u64) -> Event {
     Event::Leader(LeaderEvent {
         seq: Seq(seq),
         time_ns,
@@ -106,10 +106,13 @@ fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
         .read(0, "k2", 1844)
         .read(1, "k2", 1131);
     let mut events = history.events;
-    events.insert(2, isolation(0, 1_500_000, NemesisAction::Start, ""));
-    events.insert(3, isolation(0, 1_600_000, NemesisAction::Effective, "12 bytes held"));
-    events.insert(0, leader(0, 0, 1, 1));
-    events.insert(5, leader(0, 1_900_000, 3, 2));
+    events.insert(2, isolation_event(0, 1_500_000, NemesisAction::Start, ""));
+    events.insert(
+        3,
+        isolation_event(0, 1_600_000, NemesisAction::Effective, "12 bytes held"),
+    );
+    events.insert(0, leader_event(0, 0, 1, 1));
+    events.insert(5, leader_event(0, 1_900_000, 3, 2));
     renumber(&mut events);
     let history = History {
         events,
@@ -177,7 +180,7 @@ fn two_updates_of_one_state_are_a_lost_update() {
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_a_phantom() {
+fn read_of_unwritten_value_is_phantom() {
     let mut history = History::default();
     history.write(0, "a", 1).read(1, "a", 9).write(0, "a", 9);
     let finding = only_finding(&history);
@@ -194,7 +197,7 @@ fn a_value_that_nobody_wrote_is_a_phantom() {
 
 /// Digits of one value that occur in another do not show where that comes from.
 #[test]
-fn what_a_value_was_made_from_is_named() {
+fn finding_names_predecessor_value() {
     let cas = Value::map([("expect", "1".into()), ("value", "10".into())]);
     let mut history = History::default();
     history.invoke(0, "cas", cas).info(0);
@@ -206,7 +209,7 @@ fn what_a_value_was_made_from_is_named() {
 }
 
 #[test]
-fn a_definite_failure_that_took_effect_is_named() {
+fn reports_failed_write_that_took_effect() {
     let mut history = History::default();
     history
         .write(0, "a", 1)
@@ -229,21 +232,21 @@ fn a_definite_failure_that_took_effect_is_named() {
         .invoke(1, "write", write("a", 2))
         .fail(1)
         .read(0, "a", 1);
-    assert_eq!(checked(&history).outcome, Outcome::Pass);
+    assert_eq!(check_registers(&history).outcome, Outcome::Pass);
 }
 
 #[test]
-fn an_illegal_key_is_found_beside_a_hard_one() {
-    let mut history = hard();
+fn hard_key_does_not_hide_violation_on_other_key() {
+    let mut history = hard_history();
     history.write(100, "b", 1).read(100, "b", Value::Null);
-    let verdict = checked(&history);
+    let verdict = check_registers(&history);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     assert_eq!(verdict.findings[0].key.as_deref(), Some("b"));
 }
 
 /// Builds the hardest kind of history: many indeterminate compare-and-sets over few values, and reads that only some
 /// order of most of them explains, or none.
-fn hard() -> History {
+fn hard_history() -> History {
     let mut history = History::default();
     for process in 0..40u32 {
         let (from, to) = (i64::from(process * 7 % 11), i64::from(process * 5 % 13));
@@ -258,27 +261,27 @@ fn hard() -> History {
 }
 
 #[test]
-fn a_budget_that_runs_out_is_unknown_and_says_what_to_raise() {
+fn exhausted_budget_is_unknown_and_names_limit() {
     let options = Options {
         steps: 50,
         ..Options::default()
     };
-    let verdict = check("register", &hard().events, &options).expect("a history of registers");
+    let verdict = check("register", &hard_history().events, &options).expect("a history of registers");
     assert_eq!(verdict.outcome, Outcome::Unknown);
     assert!(verdict.detail.contains("a is undecided"), "{}", verdict.detail);
     assert!(verdict.detail.contains("raise --check-steps"), "{}", verdict.detail);
 }
 
-fn error(history: &History) -> CheckError {
+fn check_error(history: &History) -> CheckError {
     check("register", &history.events, &Options::default()).expect_err("a history that contradicts itself")
 }
 
 #[test]
-fn contradictions_are_named_by_event() {
+fn malformed_history_error_names_event() {
     let mut history = History::default();
     history.invoke(3, "read", read("a")).invoke(3, "read", read("a"));
     assert_eq!(
-        error(&history),
+        check_error(&history),
         CheckError::Pair(PairError::StillOpen {
             seq: Seq(1),
             process: ProcessId(3),
@@ -287,15 +290,19 @@ fn contradictions_are_named_by_event() {
     );
     let mut history = History::default();
     history.ok(3, Value::Null);
-    assert!(error(&history).to_string().starts_with("event 0: process 3 completes"));
+    assert!(
+        check_error(&history)
+            .to_string()
+            .starts_with("event 0: process 3 completes")
+    );
 }
 
 #[test]
-fn what_is_no_operation_of_a_register_is_named_with_what_was_expected() {
+fn invalid_register_operation_error_says_what_is_expected() {
     let message = |function: &str, input: Value, output: Value| {
         let mut history = History::default();
         history.invoke(0, function, input).ok(0, output);
-        error(&history).to_string()
+        check_error(&history).to_string()
     };
     assert_eq!(
         message("push", read("a"), Value::Null),

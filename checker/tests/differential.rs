@@ -3,7 +3,7 @@
 //! The histories are small and drawn from fixed seeds: some results are wrong, values repeat, operations fail or stay
 //! indeterminate, compares fail, and keys are absent.
 
-use crate::support::Small;
+use crate::support::SmallHistoryShape;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
@@ -31,7 +31,7 @@ fn rounds(optimised: usize) -> usize {
 
 /// Returns the verdict of the search, and verifies its certificate. The steps are small, to test stopping and
 /// continuing too.
-fn engine<S: Spec>(partition: &Partition<'_, S>) -> bool {
+fn engine_verdict<S: Spec>(partition: &Partition<'_, S>) -> bool {
     let mut search = Wgl::new(partition);
     loop {
         match search.advance(3) {
@@ -46,15 +46,15 @@ fn engine<S: Spec>(partition: &Partition<'_, S>) -> bool {
 }
 
 #[test]
-fn the_engine_agrees_with_trying_every_order() {
+fn engine_matches_brute_force() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut legal = [0, 0];
     for round in 0..rounds(30_000) {
-        let history = Small::any(&mut rng, 7).history(&mut rng);
+        let history = SmallHistoryShape::any(&mut rng, 7).history(&mut rng);
         for partition in by_key(&read(&history.events).1) {
             let expected = brute::try_every_order(&partition.to_vec());
             legal[usize::from(expected)] += 1;
-            assert_eq!(engine(&partition), expected, "round {round}: {partition:#?}");
+            assert_eq!(engine_verdict(&partition), expected, "round {round}: {partition:#?}");
             assert_eq!(
                 brute::by_sets(&partition.to_vec(), usize::MAX),
                 Some(expected),
@@ -70,16 +70,16 @@ fn the_engine_agrees_with_trying_every_order() {
 
 /// Up to 20 operations with much concurrency, where trying every order takes too long.
 #[test]
-fn the_engine_agrees_with_exact_sets_on_wider_histories() {
+fn engine_matches_breadth_first_search_on_wider_histories() {
     let mut rng = ChaCha8Rng::seed_from_u64(2);
     let mut legal = [0, 0];
     for round in 0..rounds(2_000) {
-        let shape = Small {
+        let shape = SmallHistoryShape {
             operations: rng.random_range(8..=20),
             processes: 6,
             keys: 1,
             lies: [0, 3, 10][rng.random_range(0..3)],
-            ..Small::any(&mut rng, 8)
+            ..SmallHistoryShape::any(&mut rng, 8)
         };
         let history = shape.history(&mut rng);
         for partition in by_key(&read(&history.events).1) {
@@ -87,7 +87,7 @@ fn the_engine_agrees_with_exact_sets_on_wider_histories() {
                 continue;
             };
             legal[usize::from(expected)] += 1;
-            assert_eq!(engine(&partition), expected, "round {round}: {partition:#?}");
+            assert_eq!(engine_verdict(&partition), expected, "round {round}: {partition:#?}");
         }
     }
     assert!(
@@ -101,12 +101,16 @@ fn the_engine_agrees_with_exact_sets_on_wider_histories() {
 fn checking_by_key_agrees_with_checking_all_keys_at_once() {
     let mut rng = ChaCha8Rng::seed_from_u64(3);
     for round in 0..rounds(5_000) {
-        let history = Small::any(&mut rng, 7).history(&mut rng);
+        let history = SmallHistoryShape::any(&mut rng, 7).history(&mut rng);
         let (operations, entries) = read(&history.events);
         let by_key = by_key(&entries);
-        let together = together(&entries);
+        let together = merge_keys(&entries);
         let expected = brute::try_every_order(&together);
-        assert_eq!(by_key.iter().all(engine), expected, "round {round}: {operations:#?}");
+        assert_eq!(
+            by_key.iter().all(engine_verdict),
+            expected,
+            "round {round}: {operations:#?}"
+        );
         let verdict = check("register", &history.events, &Options::default()).expect("checked");
         match verdict.outcome {
             Outcome::Pass | Outcome::Vacuous => assert!(expected, "round {round}: {operations:#?}"),
@@ -116,7 +120,7 @@ fn checking_by_key_agrees_with_checking_all_keys_at_once() {
     }
 }
 
-fn together(entries: &[Entry<Register>]) -> Vec<Entry<Many<Register>>> {
+fn merge_keys(entries: &[Entry<Register>]) -> Vec<Entry<Many<Register>>> {
     let together = entries.iter().map(|entry| Entry {
         id: entry.id,
         op: entry.op.clone(),
@@ -129,9 +133,9 @@ fn together(entries: &[Entry<Register>]) -> Vec<Entry<Many<Register>>> {
 
 /// Adapts a specification to stateright.
 #[derive(Clone)]
-struct Adapted<S>(S);
+struct StaterightAdapter<S>(S);
 
-impl<S: Spec> SequentialSpec for Adapted<S> {
+impl<S: Spec> SequentialSpec for StaterightAdapter<S> {
     type Op = S::Op;
     type Ret = S::Ret;
 
@@ -149,12 +153,16 @@ fn the_engine_agrees_with_stateright() {
     let mut rng = ChaCha8Rng::seed_from_u64(4);
     let mut legal = [0, 0];
     for round in 0..rounds(20_000) {
-        let history = Small::any(&mut rng, 7).history(&mut rng);
+        let history = SmallHistoryShape::any(&mut rng, 7).history(&mut rng);
         let (operations, entries) = read(&history.events);
         let by_key = by_key(&entries);
-        let expected = by_stateright(&operations);
+        let expected = stateright_verdict(&operations);
         legal[usize::from(expected)] += 1;
-        assert_eq!(by_key.iter().all(engine), expected, "round {round}: {operations:#?}");
+        assert_eq!(
+            by_key.iter().all(engine_verdict),
+            expected,
+            "round {round}: {operations:#?}"
+        );
     }
     assert!(
         legal.iter().all(|count| *count > rounds(3_000)),
@@ -164,7 +172,7 @@ fn the_engine_agrees_with_stateright() {
 
 /// Returns the verdict of stateright's tester on all keys together. An indeterminate operation stays in flight there,
 /// and its process sends no more requests, as in these histories.
-fn by_stateright(operations: &[Operation]) -> bool {
+fn stateright_verdict(operations: &[Operation]) -> bool {
     let mut events: Vec<(u64, usize, bool)> = Vec::new();
     for (id, operation) in operations.iter().enumerate() {
         if operation.ending == Ending::Fail {
@@ -176,7 +184,7 @@ fn by_stateright(operations: &[Operation]) -> bool {
         }
     }
     events.sort_unstable();
-    let mut tester = LinearizabilityTester::new(Adapted(Many::<Register>::default()));
+    let mut tester = LinearizabilityTester::new(StaterightAdapter(Many::<Register>::default()));
     for (_, id, ends) in events {
         let operation = &operations[id];
         let (op, ret) = Register::parse(operation).expect("a register's operation");
@@ -220,7 +228,7 @@ impl Spec for Queue {
 
 /// Results are drawn at random or erased, and operations stay open at random.
 #[test]
-fn the_engine_agrees_with_trying_every_order_where_no_class_is_known() {
+fn engine_matches_brute_force_on_unclassified_operations() {
     let mut rng = ChaCha8Rng::seed_from_u64(5);
     let mut legal = [0, 0];
     for round in 0..rounds(20_000) {
@@ -256,7 +264,7 @@ fn the_engine_agrees_with_trying_every_order_where_no_class_is_known() {
         let partition = Partition::new(None, &entries);
         let expected = brute::try_every_order(&entries);
         legal[usize::from(expected)] += 1;
-        assert_eq!(engine(&partition), expected, "round {round}: {partition:#?}");
+        assert_eq!(engine_verdict(&partition), expected, "round {round}: {partition:#?}");
     }
     assert!(
         legal.iter().all(|count| *count > rounds(2_000)),

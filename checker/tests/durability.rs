@@ -126,7 +126,7 @@ fn final_balances_follow_from_the_opening_balances_and_the_transfers() {
 }
 
 #[test]
-fn without_writes_or_final_reads_nothing_is_claimed() {
+fn durability_needs_writes_and_final_reads() {
     let check = |lines| durability::check("set", &history(lines)).map(|checked| checked.property.verdict);
     assert_eq!(
         check("0 add {\"value\":1} fail\n--\n1 read null []"),
@@ -164,7 +164,7 @@ fn imported_accounts_may_not_be_overdrawn() {
 }
 
 #[test]
-fn a_queue_is_tested_only_if_it_was_emptied() {
+fn queue_durability_needs_drained_queue() {
     let enqueues = "0 enqueue {\"value\":1} null\n0 enqueue {\"value\":2} null\n1 dequeue null 1";
     for (lines, expected) in [
         (enqueues.to_owned(), Outcome::Vacuous),
@@ -182,7 +182,7 @@ fn a_queue_is_tested_only_if_it_was_emptied() {
 }
 
 #[test]
-fn errors_injected_into_banks_queues_and_ids_are_detected_where_they_can_be() {
+fn detects_injected_errors_in_banks_queues_and_ids() {
     let transfer = r#"0 transfer {"value":{"from":0,"to":1,"amount":3}} null"#;
     let bank = format!("0 read null [0,0]\n{transfer}\n0 read null [-3,3]");
     let queue = "0 enqueue {\"value\":1} null\n1 drain null [1]";

@@ -67,7 +67,7 @@ impl Datum {
 type State = BTreeMap<i64, Vec<Datum>>;
 
 /// A kind of object, with its requests and its answers; none if it refuses a request.
-struct Object {
+struct ObjectKind {
     specification: &'static str,
     /// A request that changes nothing for others.
     asks: (&'static str, Datum),
@@ -75,11 +75,11 @@ struct Object {
     answer: fn(&mut State, &str, &Datum) -> Option<Datum>,
 }
 
-fn number(draw: &mut Draw, below: u64) -> i64 {
+fn random_number(draw: &mut Draw, below: u64) -> i64 {
     draw.below(below) as i64
 }
 
-fn register(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
+fn apply_to_register(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_insert_with(|| vec![Nil]);
     match (function, request.list()) {
         ("read", _) => return Some(held[0].clone()),
@@ -90,7 +90,7 @@ fn register(state: &mut State, function: &str, request: &Datum) -> Option<Datum>
     Some(request.clone())
 }
 
-fn strings(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
+fn apply_to_string(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_insert_with(|| vec![Nil]);
     match (function, request, &held[0]) {
         ("get", _, text) => return Some(text.clone()),
@@ -100,7 +100,7 @@ fn strings(state: &mut State, function: &str, request: &Datum) -> Option<Datum> 
     Some(request.clone())
 }
 
-fn collection(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
+fn apply_to_collection(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_default();
     match function {
         "read" => Some(List(held.clone())),
@@ -114,7 +114,7 @@ fn collection(state: &mut State, function: &str, request: &Datum) -> Option<Datu
     }
 }
 
-fn sum(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
+fn apply_to_counter(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_insert_with(|| vec![Int(0)]);
     if function == "read" {
         return Some(held[0].clone());
@@ -123,7 +123,7 @@ fn sum(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
     Some(request.clone())
 }
 
-fn lock(state: &mut State, function: &str, _: &Datum) -> Option<Datum> {
+fn apply_to_lock(state: &mut State, function: &str, _: &Datum) -> Option<Datum> {
     let held = state.entry(0).or_default();
     match (function, held.is_empty()) {
         ("acquire", true) => held.push(Nil),
@@ -133,7 +133,7 @@ fn lock(state: &mut State, function: &str, _: &Datum) -> Option<Datum> {
     Some(Nil)
 }
 
-fn transaction(state: &mut State, _: &str, request: &Datum) -> Option<Datum> {
+fn apply_transaction(state: &mut State, _: &str, request: &Datum) -> Option<Datum> {
     let steps = request.list().iter().map(|step| {
         let [function, key, value] = step.list() else {
             panic!("no step: {step:?}");
@@ -156,9 +156,9 @@ fn transaction(state: &mut State, _: &str, request: &Datum) -> Option<Datum> {
     Some(List(steps.collect()))
 }
 
-/// Like [`transaction`], for registers, whose reads return a single value.
+/// Like [`apply_transaction`], for registers, whose reads return a single value.
 fn transaction_on_registers(state: &mut State, function: &str, request: &Datum) -> Option<Datum> {
-    let answer = transaction(state, function, request)?;
+    let answer = apply_transaction(state, function, request)?;
     let steps = answer.list().iter().map(|step| match step.list() {
         [Word("r"), key, List(held)] => List(vec![Word("r"), key.clone(), held.first().cloned().unwrap_or(Nil)]),
         _ => step.clone(),
@@ -166,9 +166,9 @@ fn transaction_on_registers(state: &mut State, function: &str, request: &Datum) 
     Some(List(steps.collect()))
 }
 
-fn steps(draw: &mut Draw, index: i64, write: &'static str) -> Datum {
-    let count = 1 + number(draw, 2);
-    let first = number(draw, 2);
+fn random_steps(draw: &mut Draw, index: i64, write: &'static str) -> Datum {
+    let count = 1 + random_number(draw, 2);
+    let first = random_number(draw, 2);
     let step = |at: i64, writes: bool| match writes {
         true => List(vec![Word(write), Int(first + at), Int(10 * index + at)]),
         false => List(vec![Word("r"), Int(first + at), Nil]),
@@ -176,28 +176,31 @@ fn steps(draw: &mut Draw, index: i64, write: &'static str) -> Datum {
     List((0..count).map(|at| step(at, draw.percent(50))).collect())
 }
 
-const OBJECTS: [Object; 12] = [
-    Object {
+const OBJECTS: [ObjectKind; 12] = [
+    ObjectKind {
         specification: "cas-register",
         asks: ("read", Nil),
         draw: |draw, _| match draw.below(4) {
-            0 => ("write", Int(number(draw, 4))),
-            1 => ("cas", List(vec![Int(number(draw, 4)), Int(number(draw, 4))])),
+            0 => ("write", Int(random_number(draw, 4))),
+            1 => (
+                "cas",
+                List(vec![Int(random_number(draw, 4)), Int(random_number(draw, 4))]),
+            ),
             _ => ("read", Nil),
         },
-        answer: register,
+        answer: apply_to_register,
     },
     // The same without compare-and-sets, for formats that have none.
-    Object {
+    ObjectKind {
         specification: "cas-register",
         asks: ("read", Nil),
         draw: |draw, index| match draw.below(2) {
             0 => ("write", Int(index)),
             _ => ("read", Nil),
         },
-        answer: register,
+        answer: apply_to_register,
     },
-    Object {
+    ObjectKind {
         specification: "kv",
         asks: ("get", Nil),
         draw: |draw, index| match draw.below(5) {
@@ -205,36 +208,36 @@ const OBJECTS: [Object; 12] = [
             1 | 2 => ("append", Text(format!("a{index}"))),
             _ => ("get", Nil),
         },
-        answer: strings,
+        answer: apply_to_string,
     },
-    Object {
+    ObjectKind {
         specification: "set",
         asks: ("read", Nil),
         draw: |draw, index| match draw.below(2) {
             0 => ("add", Int(index)),
             _ => ("read", Nil),
         },
-        answer: collection,
+        answer: apply_to_collection,
     },
-    Object {
+    ObjectKind {
         specification: "counter",
         asks: ("read", Nil),
         draw: |draw, index| match draw.below(2) {
             0 => ("add", Int(1 + index)),
             _ => ("read", Nil),
         },
-        answer: sum,
+        answer: apply_to_counter,
     },
-    Object {
+    ObjectKind {
         specification: "fifo-queue",
         asks: ("dequeue", Nil),
         draw: |draw, index| match draw.below(2) {
             0 => ("enqueue", Int(index)),
             _ => ("dequeue", Nil),
         },
-        answer: collection,
+        answer: apply_to_collection,
     },
-    Object {
+    ObjectKind {
         specification: "unordered-queue",
         asks: ("dequeue", Nil),
         draw: |draw, index| match draw.below(2) {
@@ -242,9 +245,11 @@ const OBJECTS: [Object; 12] = [
             _ => ("dequeue", Nil),
         },
         // A dequeue that finds nothing must end with `fail`.
-        answer: |state, function, request| collection(state, function, request).filter(|answer| *answer != Nil),
+        answer: |state, function, request| {
+            apply_to_collection(state, function, request).filter(|answer| *answer != Nil)
+        },
     },
-    Object {
+    ObjectKind {
         specification: "total-queue",
         asks: ("dequeue", Nil),
         draw: |draw, index| match draw.below(7) {
@@ -252,33 +257,35 @@ const OBJECTS: [Object; 12] = [
             3 => ("drain", Nil),
             _ => ("dequeue", Nil),
         },
-        answer: collection,
+        answer: apply_to_collection,
     },
-    Object {
+    ObjectKind {
         specification: "mutex",
         asks: ("acquire", Nil),
         draw: |draw, _| match draw.below(2) {
             0 => ("acquire", Nil),
             _ => ("release", Nil),
         },
-        answer: lock,
+        answer: apply_to_lock,
     },
-    Object {
+    ObjectKind {
         specification: "unique-ids",
         asks: ("generate", Nil),
         draw: |_, _| ("generate", Nil),
-        answer: |state, _, _| sum(state, "add", &Int(1)).and_then(|_| sum(state, "read", &Nil)),
+        answer: |state, _, _| {
+            apply_to_counter(state, "add", &Int(1)).and_then(|_| apply_to_counter(state, "read", &Nil))
+        },
     },
-    Object {
+    ObjectKind {
         specification: "list-append",
         asks: ("txn", List(Vec::new())),
-        draw: |draw, index| ("txn", steps(draw, index, "append")),
-        answer: transaction,
+        draw: |draw, index| ("txn", random_steps(draw, index, "append")),
+        answer: apply_transaction,
     },
-    Object {
+    ObjectKind {
         specification: "rw-register",
         asks: ("txn", List(Vec::new())),
-        draw: |draw, index| ("txn", steps(draw, index, "w")),
+        draw: |draw, index| ("txn", random_steps(draw, index, "w")),
         answer: transaction_on_registers,
     },
 ];
@@ -294,7 +301,7 @@ struct Row {
 }
 
 /// An open operation.
-struct Open {
+struct PendingOperation {
     row: Row,
     /// The result, once the operation has taken effect.
     answer: Option<Option<Datum>>,
@@ -304,10 +311,10 @@ const CLIENTS: usize = 4;
 
 /// Generates the rows of concurrent clients. `lies` is the percentage of operations that are answered from an earlier
 /// state and have no effect.
-fn rows(object: &Object, draw: &mut Draw, is_keyed: bool, lies: u32) -> Vec<Row> {
-    let (mut rows, mut open) = (Vec::new(), BTreeMap::<usize, Open>::new());
+fn generate_rows(object: &ObjectKind, draw: &mut Draw, is_keyed: bool, lies: u32) -> Vec<Row> {
+    let (mut rows, mut open) = (Vec::new(), BTreeMap::<usize, PendingOperation>::new());
     let mut states: BTreeMap<Option<u64>, Vec<State>> = BTreeMap::new();
-    let operations = 6 + number(draw, 20);
+    let operations = 6 + random_number(draw, 20);
     let mut begun = 0;
     // A request for a value shows whether the rows have keys.
     let asks = Row {
@@ -333,7 +340,7 @@ fn rows(object: &Object, draw: &mut Draw, is_keyed: bool, lies: u32) -> Vec<Row>
                     value,
                 };
                 rows.push(row.clone());
-                open.insert(client, Open { row, answer: None });
+                open.insert(client, PendingOperation { row, answer: None });
                 begun += 1;
             }
             continue;
@@ -394,7 +401,7 @@ const FORMATS: [Format; 9] = [
 ];
 
 /// Formats the rows as Tribunal records them, one event per line.
-fn own(rows: &[Row]) -> Vec<String> {
+fn format_native(rows: &[Row]) -> Vec<String> {
     let mut processes: Vec<usize> = (0..=CLIENTS).collect();
     let mut next = processes.len();
     let event = |(seq, row): (usize, &Row)| {
@@ -429,7 +436,7 @@ fn own(rows: &[Row]) -> Vec<String> {
 }
 
 /// Formats the rows as operations of etcd's tests; none if these have no such operations.
-fn etcd(rows: &[Row]) -> Option<Vec<String>> {
+fn format_etcd(rows: &[Row]) -> Option<Vec<String>> {
     let mut open: BTreeMap<usize, (usize, &Row)> = BTreeMap::new();
     let mut lines = Vec::new();
     for (index, row) in rows.iter().enumerate() {
@@ -479,7 +486,7 @@ fn etcd(rows: &[Row]) -> Option<Vec<String>> {
 
 /// The format of the rows.
 #[derive(Clone, Debug)]
-struct Style {
+struct RowStyle {
     format: Format,
     /// The fields that give the order, apart from the position in the file.
     has_index: bool,
@@ -489,7 +496,7 @@ struct Style {
 }
 
 /// Formats a row as Jepsen does.
-fn jepsen(index: usize, row: &Row, style: &Style) -> String {
+fn format_jepsen(index: usize, row: &Row, style: &RowStyle) -> String {
     let value = match row.key {
         Some(key) => List(vec![Text(format!("k{key}")), row.value.clone()]),
         None => row.value.clone(),
@@ -525,14 +532,14 @@ fn jepsen(index: usize, row: &Row, style: &Style) -> String {
 }
 
 /// Returns the file; none if the format does not support such a history.
-fn written(rows: &[Row], style: &Style, draw: &mut Draw) -> Option<Vec<u8>> {
+fn encode_file(rows: &[Row], style: &RowStyle, draw: &mut Draw) -> Option<Vec<u8>> {
     let mut lines = match style.format {
-        Format::Own | Format::OwnBinary => own(rows),
-        Format::Etcd => etcd(rows)?,
+        Format::Own | Format::OwnBinary => format_native(rows),
+        Format::Etcd => format_etcd(rows)?,
         _ => rows
             .iter()
             .enumerate()
-            .map(|(index, row)| jepsen(index, row, style))
+            .map(|(index, row)| format_jepsen(index, row, style))
             .collect(),
     };
     let tells_order = match style.format {
@@ -592,16 +599,16 @@ fn a_history_gets_one_verdict_from_every_format() {
             let mut draw = Draw::new(1_000 * seed + kind as u64);
             let is_keyed = draw.percent(50);
             let lies = [0, 25][draw.below(2) as usize];
-            let rows = rows(object, &mut draw, is_keyed, lies);
+            let rows = generate_rows(object, &mut draw, is_keyed, lies);
             let mut expected = None;
             for format in FORMATS {
-                let style = Style {
+                let style = RowStyle {
                     format,
                     has_index: draw.percent(50),
                     has_time: draw.percent(50),
                     is_named: draw.percent(50),
                 };
-                let Some(file) = written(&rows, &style, &mut draw) else {
+                let Some(file) = encode_file(&rows, &style, &mut draw) else {
                     continue;
                 };
                 used.insert(format);

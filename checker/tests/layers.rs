@@ -13,7 +13,7 @@ const REEXPORTS: [&str; 2] = [
 ];
 
 /// Returns the top-level modules that a file names outside of comments and tests.
-fn imported(source: &str) -> BTreeSet<String> {
+fn imported_modules(source: &str) -> BTreeSet<String> {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let is_code = |line: &&str| !line.trim_start().starts_with("//") && !REEXPORTS.contains(line);
     let code = code.lines().filter(is_code).collect::<Vec<_>>().join(" ");
@@ -39,12 +39,12 @@ fn imported_under(path: &Path) -> BTreeSet<String> {
     } else if path.file_stem().unwrap().to_string_lossy().starts_with("tests") {
         BTreeSet::new()
     } else {
-        imported(&fs::read_to_string(path).unwrap())
+        imported_modules(&fs::read_to_string(path).unwrap())
     }
 }
 
 /// Returns the modules that are part of a cycle or lie between two cycles.
-fn in_cycles(mut imports: Imports) -> Vec<String> {
+fn modules_in_cycles(mut imports: Imports) -> Vec<String> {
     loop {
         let edge = |from: &String, to: &String| from != to && imports[from].contains(to);
         let is_inner = |module: &String| {
@@ -66,13 +66,13 @@ fn top_level_modules_have_no_import_cycle() {
         imports.entry(module).or_default().extend(imported_under(&path));
     }
     assert!(imports["registry"].contains("transactions") && imports["registry"].contains("watches"));
-    let cycle = in_cycles(imports.clone());
+    let cycle = modules_in_cycles(imports.clone());
     assert!(
         cycle.is_empty(),
         "{cycle:?} import each other; checks import `verdict`, not `check`"
     );
 
-    let wrong = imported("use crate::{budget, check::Options};");
+    let wrong = imported_modules("use crate::{budget, check::Options};");
     imports.get_mut("watches").unwrap().extend(wrong);
-    assert_eq!(in_cycles(imports), ["check", "registry", "watches"]);
+    assert_eq!(modules_in_cycles(imports), ["check", "registry", "watches"]);
 }

@@ -1,18 +1,18 @@
 //! Tests of the checker's verdicts, counterexamples, names and sentences. They are one binary, since each binary links
 //! the whole crate: a new file is a module here. Tests that try every order of many histories are in `every_order`.
 
-mod brought;
+mod anomaly_classes;
 mod check;
 mod definitions;
 mod differential;
-mod direct;
+mod direct_checks;
 mod durability;
 mod eventual;
 mod formats;
+mod imported_histories;
 mod layers;
 mod minimise;
-mod naming;
-mod public;
+mod published_histories;
 mod queues;
 mod revisions;
 mod sensitivity;
@@ -24,6 +24,6 @@ mod strings;
 mod support;
 mod transactions;
 mod values;
-mod weaker;
+mod weak_consistency;
 mod workloads;
 mod zones;

@@ -3,7 +3,7 @@
 //! Violations are planted in generated histories of 2,000 operations, and every order of the minimised operations is
 //! tried. On small random histories, every counterexample must consist of operations of the history.
 
-use crate::support::{History, Long, Planted, Small};
+use crate::support::{History, LongHistoryShape, Planted, SmallHistoryShape};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::Options;
@@ -18,10 +18,10 @@ use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Outcome, Value};
 
 /// Returns the minimised findings of a planted violation over several seeds: `(class, remaining operations)`.
-fn minimised(planted: Planted) -> Vec<(AnomalyClass, usize)> {
+fn minimised_findings(planted: Planted) -> Vec<(AnomalyClass, usize)> {
     let mut found = Vec::new();
     for seed in 0..10 {
-        let shape = Long {
+        let shape = LongHistoryShape {
             operations: 2_000,
             clients: 5,
             keys: 3,
@@ -52,7 +52,7 @@ fn minimised(planted: Planted) -> Vec<(AnomalyClass, usize)> {
 
 #[test]
 fn a_planted_stale_read_is_found_and_small() {
-    let found = minimised(Planted::StaleReads);
+    let found = minimised_findings(Planted::StaleReads);
     assert!(found.len() >= 10, "each seed has one: {found:?}");
     assert!(found.iter().all(|(_, left)| *left <= 6), "{found:?}");
     let typical = found.iter().filter(|(_, left)| *left <= 4).count();
@@ -66,7 +66,7 @@ fn a_planted_stale_read_is_found_and_small() {
 
 #[test]
 fn a_planted_lost_write_is_found_and_small() {
-    let found = minimised(Planted::LostWrites);
+    let found = minimised_findings(Planted::LostWrites);
     assert!(found.len() >= 10, "each seed has one: {found:?}");
     assert!(found.iter().all(|(_, left)| *left <= 6), "{found:?}");
     let typical = found.iter().filter(|(_, left)| *left <= 4).count();
@@ -81,7 +81,7 @@ fn a_planted_lost_write_is_found_and_small() {
 
 /// Checks a long history of an object whose operations do not name the values that they make, with a wrong last
 /// operation. The sentence of the finding must contain `why`.
-fn last_is_wrong(
+fn check_with_wrong_last_operation(
     specification: &str,
     operation: impl Fn(i64) -> (&'static str, Value, Value),
     wrong: (&str, Value),
@@ -104,19 +104,19 @@ fn last_is_wrong(
 }
 
 #[test]
-fn what_came_long_before_is_reported_by_the_state_that_it_left() {
+fn counterexample_replaces_long_prefix_with_its_state() {
     let value = |value: i64| Value::map([("value", value.into())]);
     let lock = |round| (["acquire", "release"][(round % 2) as usize], Value::Null, Value::Null);
     let why = "No order of the";
-    last_is_wrong("mutex", lock, ("release", Value::Null), why);
-    last_is_wrong("counter", |_| ("add", value(1), Value::Null), ("read", 300.into()), why);
-    last_is_wrong(
+    check_with_wrong_last_operation("mutex", lock, ("release", Value::Null), why);
+    check_with_wrong_last_operation("counter", |_| ("add", value(1), Value::Null), ("read", 300.into()), why);
+    check_with_wrong_last_operation(
         "set",
         |round| ("add", value(round), Value::Null),
         ("read", Value::List(vec![7.into()])),
         "399 acknowledged elements were missing",
     );
-    last_is_wrong(
+    check_with_wrong_last_operation(
         "fifo-queue",
         |round| ("enqueue", value(round), Value::Null),
         ("dequeue", 300.into()),
@@ -126,7 +126,7 @@ fn what_came_long_before_is_reported_by_the_state_that_it_left() {
 
 /// Writes of a value that was overwritten before any read are dropped, however many there are.
 #[test]
-fn values_that_repeat_leave_few_operations() {
+fn repeated_values_give_small_counterexample() {
     let mut history = History::default();
     for round in 0..200 {
         history.write(0, "k", round % 2);
@@ -144,9 +144,9 @@ fn values_that_repeat_leave_few_operations() {
 
 /// Twenty clients on one key: a search takes millions of steps to refute the whole history, but shrinking must not.
 #[test]
-fn much_concurrency_does_not_hinder_shrinking() {
+fn shrinks_highly_concurrent_history() {
     for planted in [Planted::StaleReads, Planted::LostWrites] {
-        let shape = Long {
+        let shape = LongHistoryShape {
             operations: 4_000,
             clients: 20,
             keys: 1,
@@ -166,7 +166,7 @@ fn every_small_counterexample_is_illegal_by_itself() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
     let mut counterexamples = 0;
     for round in 0..crate::support::cases(20_000) {
-        let history = Small::any(&mut rng, 9).history(&mut rng);
+        let history = SmallHistoryShape::any(&mut rng, 9).history(&mut rng);
         let operations = pair(&history.events).expect("well formed");
         for partition in check::entries::<Register>(&operations).expect("registers").partitions() {
             if brute::try_every_order(&partition.to_vec()) {
@@ -190,7 +190,7 @@ fn every_small_counterexample_is_illegal_by_itself() {
 
 /// No operation can be removed from the middle of an appended string, and indeterminate ones allow many explanations.
 #[test]
-fn strings_with_many_indeterminate_leave_few_operations() {
+fn strings_with_many_timeouts_give_small_counterexample() {
     let shape = Shape {
         operations: 100_000,
         clients: 100,

@@ -8,7 +8,7 @@ use tribunal_checker::spec::{FifoQueue, Spec};
 
 /// Generates operations of a few clients on a queue, with unique values. `lies` percent of the dequeues return a wrong
 /// value, and `indeterminate` percent of the operations get no answer.
-fn entries(
+fn generate_entries(
     rng: &mut ChaCha8Rng,
     [operations, clients]: [usize; 2],
     [lies, indeterminate]: [u32; 2],
@@ -60,7 +60,7 @@ fn entries(
 
 /// Tries 30,000 histories, or the number in `TRIBUNAL_DIFFERENTIAL`.
 #[test]
-fn the_order_of_a_queue_agrees_with_trying_every_order() {
+fn queue_engine_matches_brute_force() {
     let mut rng = ChaCha8Rng::seed_from_u64(6);
     let mut legal = [0, 0];
     let mut open = 0;
@@ -69,7 +69,7 @@ fn the_order_of_a_queue_agrees_with_trying_every_order() {
     for round in 0..rounds {
         let size = [rng.random_range(1..=8), rng.random_range(1..=5)];
         let odds = [[0, 15, 40][rng.random_range(0..3)], [0, 15, 40][rng.random_range(0..3)]];
-        let entries = entries(&mut rng, size, odds);
+        let entries = generate_entries(&mut rng, size, odds);
         let expected = brute::try_every_order(&entries);
         legal[usize::from(expected)] += 1;
         match queues::decide(&Partition::new(None, &entries).entries) {
@@ -97,7 +97,7 @@ fn the_order_of_a_queue_agrees_with_trying_every_order() {
 #[test]
 fn a_long_history_of_a_busy_queue_is_decided_without_a_search() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
-    let mut entries = entries(&mut rng, [100_000, 20], [0, 1]);
+    let mut entries = generate_entries(&mut rng, [100_000, 20], [0, 1]);
     assert!(matches!(
         queues::decide(&Partition::new(None, &entries).entries),
         Some(Answer::Linearizable(_))

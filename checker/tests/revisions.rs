@@ -5,7 +5,7 @@ use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::{AnomalyClass, Event, Outcome, Revision, Value};
 
 /// Sets the revision in the header of the last answer.
-fn at(history: &mut History, revision: i64) -> &mut History {
+fn set_last_revision(history: &mut History, revision: i64) -> &mut History {
     match history.events.last_mut() {
         Some(Event::Ok(completion)) => completion.revision = Some(Revision(revision)),
         other => panic!("an answer, not {other:?}"),
@@ -13,7 +13,7 @@ fn at(history: &mut History, revision: i64) -> &mut History {
     history
 }
 
-fn checked(history: &History) -> HistoryVerdict {
+fn check_etcd(history: &History) -> HistoryVerdict {
     let options = Options {
         owns_store: true,
         ..Options::default()
@@ -23,29 +23,29 @@ fn checked(history: &History) -> HistoryVerdict {
 
 /// Returns the outcome, with the class of the first finding.
 fn outcome(history: &History) -> (Outcome, Option<AnomalyClass>) {
-    let verdict = checked(history);
+    let verdict = check_etcd(history);
     (verdict.outcome, verdict.findings.first().map(|finding| finding.class))
 }
 
 #[test]
-fn a_register_with_revisions_is_explained() {
+fn register_with_consistent_revisions_passes() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(1, "y", 2), 3);
-    at(history.read(0, "x", 1), 3);
-    let verdict = checked(&history);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(1, "y", 2), 3);
+    set_last_revision(history.read(0, "x", 1), 3);
+    let verdict = check_etcd(&history);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
     assert_eq!(verdict.certificates_verified, 1);
     assert_eq!(verdict.engine, "revisions");
 }
 
 #[test]
-fn a_revision_that_goes_back_is_named_where_the_values_are_right() {
+fn reports_decreasing_revision_despite_correct_values() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(1, "y", 2), 3);
-    at(history.read(0, "x", 1), 2);
-    let verdict = checked(&history);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(1, "y", 2), 3);
+    set_last_revision(history.read(0, "x", 1), 2);
+    let verdict = check_etcd(&history);
     assert_eq!(verdict.outcome, Outcome::Fail);
     assert_eq!(verdict.findings[0].class, AnomalyClass::RevisionContract);
     assert!(verdict.findings[0].minimised.proved_again);
@@ -64,48 +64,48 @@ fn a_revision_that_goes_back_is_named_where_the_values_are_right() {
 #[test]
 fn one_revision_for_two_changes_is_a_violation() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(1, "y", 2), 2);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(1, "y", 2), 2);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
 }
 
 #[test]
-fn what_is_wrong_without_revisions_keeps_its_name() {
+fn value_anomaly_keeps_its_class_with_revisions() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(1, "x", 2), 3);
-    at(history.read(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(1, "x", 2), 3);
+    set_last_revision(history.read(0, "x", 1), 2);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::StaleRead)));
 }
 
 #[test]
-fn a_definite_failure_that_took_effect_is_a_finding_of_its_own() {
+fn reports_failed_write_that_took_effect() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 1), 2);
     history.invoke(1, "write", crate::support::write("x", 2)).fail(1);
-    at(history.read(0, "x", 2), 3);
+    set_last_revision(history.read(0, "x", 2), 3);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::FailedTookEffect)));
 }
 
 #[test]
-fn what_is_indeterminate_fills_the_gap_that_it_explains() {
+fn indeterminate_write_explains_revision_gap() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 1), 2);
     history.invoke(1, "write", crate::support::write("x", 2)).info(1);
     history.invoke(2, "write", crate::support::write("x", 3)).info(2);
-    at(history.write(0, "y", 4), 4);
-    at(history.read(0, "x", 3), 4);
+    set_last_revision(history.write(0, "y", 4), 4);
+    set_last_revision(history.read(0, "x", 3), 4);
     assert_eq!(outcome(&history).0, Outcome::Pass);
     // Both cannot have taken effect at the same revision.
-    at(history.read(0, "x", 2), 4);
+    set_last_revision(history.read(0, "x", 2), 4);
     assert_eq!(outcome(&history).0, Outcome::Fail);
 }
 
 #[test]
-fn a_revision_that_nobody_made_is_a_violation_only_of_a_store_of_our_own() {
+fn unexplained_revision_is_violation_only_in_exclusive_store() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(0, "x", 2), 4);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 2), 4);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
     let shared = check("etcd-kv", &history.events, &Options::default()).expect("checked");
     assert_eq!(shared.outcome, Outcome::Unknown, "{}", shared.detail);
@@ -129,33 +129,33 @@ fn range(history: &mut History, key: &str, kvs: Vec<Value>, serializable: bool) 
 }
 
 #[test]
-fn a_serializable_read_may_be_old_and_must_still_be_true() {
+fn serializable_read_may_be_stale_but_not_invented() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(0, "x", 2), 3);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 2), 3);
     range(&mut history, "x", vec![kv("x", 1, 2, 2, 1)], true);
-    at(&mut history, 2);
+    set_last_revision(&mut history, 2);
     assert_eq!(outcome(&history).0, Outcome::Pass);
     range(&mut history, "x", vec![kv("x", 1, 2, 2, 1)], true);
-    at(&mut history, 3);
+    set_last_revision(&mut history, 3);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
 }
 
 #[test]
-fn versions_are_counted() {
+fn checks_key_versions() {
     let mut history = History::default();
-    at(history.write(0, "x", 1), 2);
-    at(history.write(0, "x", 2), 3);
+    set_last_revision(history.write(0, "x", 1), 2);
+    set_last_revision(history.write(0, "x", 2), 3);
     range(&mut history, "x", vec![kv("x", 2, 3, 2, 2)], false);
-    at(&mut history, 3);
+    set_last_revision(&mut history, 3);
     assert_eq!(outcome(&history).0, Outcome::Pass);
     range(&mut history, "x", vec![kv("x", 2, 3, 2, 3)], false);
-    at(&mut history, 3);
+    set_last_revision(&mut history, 3);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
 }
 
 #[test]
-fn a_lease_may_expire_and_takes_all_its_keys_in_one_revision() {
+fn lease_expiry_deletes_all_its_keys_in_one_revision() {
     let lease = |history: &mut History, keys: [&str; 2]| {
         history
             .invoke(1, "lease-grant", Value::map([("lease", 7.into())]))
@@ -163,19 +163,19 @@ fn a_lease_may_expire_and_takes_all_its_keys_in_one_revision() {
         for (key, revision) in keys.into_iter().zip(2..) {
             let put = Value::map([("key", key.into()), ("value", 1.into()), ("lease", 7.into())]);
             history.invoke(1, "put", put).ok(1, Value::Null);
-            at(history, revision);
+            set_last_revision(history, revision);
         }
     };
     let mut history = History::default();
     lease(&mut history, ["x", "y"]);
-    at(history.read(0, "x", Value::Null), 4);
-    at(history.read(0, "y", Value::Null), 4);
-    let verdict = checked(&history);
+    set_last_revision(history.read(0, "x", Value::Null), 4);
+    set_last_revision(history.read(0, "y", Value::Null), 4);
+    let verdict = check_etcd(&history);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
     let mut history = History::default();
     lease(&mut history, ["x", "y"]);
-    at(history.read(0, "x", Value::Null), 4);
-    at(history.read(0, "y", 1), 4);
+    set_last_revision(history.read(0, "x", Value::Null), 4);
+    set_last_revision(history.read(0, "y", 1), 4);
     assert_eq!(outcome(&history), (Outcome::Fail, Some(AnomalyClass::RevisionContract)));
 }
 
@@ -189,9 +189,9 @@ fn a_transaction_is_one_revision() {
     ]);
     let mut history = History::default();
     history.invoke(0, "txn", txn).ok(0, answer);
-    at(&mut history, 2);
-    at(history.read(1, "y", 2), 2);
-    at(history.write(1, "x", 3), 3);
-    let verdict = checked(&history);
+    set_last_revision(&mut history, 2);
+    set_last_revision(history.read(1, "y", 2), 2);
+    set_last_revision(history.write(1, "x", 3), 3);
+    let verdict = check_etcd(&history);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }

@@ -6,7 +6,7 @@ use tribunal_checker::sensitivity::{Mutation, Sensitivity, sensitivity};
 use tribunal_checker::{CheckError, Options};
 use tribunal_history::{Event, Phase, PhaseEvent, Revision, Seq, Value};
 
-fn history(wrong: Wrong, operations: usize) -> Vec<Event> {
+fn register_history(wrong: Wrong, operations: usize) -> Vec<Event> {
     let shape = Shape {
         operations,
         clients: 5,
@@ -23,13 +23,13 @@ fn history(wrong: Wrong, operations: usize) -> Vec<Event> {
     events
 }
 
-fn of(events: &[Event]) -> Option<Sensitivity> {
+fn register_sensitivity(events: &[Event]) -> Option<Sensitivity> {
     sensitivity("register", events, 10, &Options::default()).expect("a history of registers")
 }
 
 #[test]
-fn defects_of_a_history_that_is_read_are_caught() {
-    let sensitivity = of(&history(Wrong::Nothing, 3_000)).expect("it holds");
+fn detects_injected_errors_in_history_with_reads() {
+    let sensitivity = register_sensitivity(&register_history(Wrong::Nothing, 3_000)).expect("it holds");
     assert_eq!(sensitivity.keys, 3);
     assert_eq!(sensitivity.unread_after_heal, None);
     let kinds: Vec<Mutation> = sensitivity.caught.iter().map(|caught| caught.mutation).collect();
@@ -42,8 +42,8 @@ fn defects_of_a_history_that_is_read_are_caught() {
 }
 
 #[test]
-fn nothing_is_caught_where_nobody_looks() {
-    let mut events = history(Wrong::Nothing, 600);
+fn detects_nothing_without_reads() {
+    let mut events = register_history(Wrong::Nothing, 600);
     let mut writes = std::collections::BTreeSet::new();
     events.retain(|event| match event {
         Event::Invoke(invocation) if invocation.function == "write" => {
@@ -59,7 +59,7 @@ fn nothing_is_caught_where_nobody_looks() {
         }
         _ => true,
     });
-    let sensitivity = of(&events).expect("writes alone always hold");
+    let sensitivity = register_sensitivity(&events).expect("writes alone always hold");
     let caught: Vec<(usize, usize)> = sensitivity
         .caught
         .iter()
@@ -69,30 +69,30 @@ fn nothing_is_caught_where_nobody_looks() {
 }
 
 #[test]
-fn keys_that_nobody_read_after_the_heal_are_named() {
-    let mut events = history(Wrong::Nothing, 300);
+fn reports_keys_not_read_after_heal() {
+    let mut events = register_history(Wrong::Nothing, 300);
     let heal = Seq(events.last().expect("events").seq().0 + 1);
     events.push(Event::Phase(PhaseEvent {
         seq: heal,
         time_ns: 0,
         phase: Phase::Heal,
     }));
-    let sensitivity = of(&events).expect("it holds");
+    let sensitivity = register_sensitivity(&events).expect("it holds");
     let unread = sensitivity.unread_after_heal.expect("it was healed");
     assert_eq!(unread, ["k0", "k1", "k2"]);
 }
 
 #[test]
-fn what_does_not_hold_has_no_sensitivity() {
-    assert_eq!(of(&history(Wrong::Stale, 3_000)), None);
+fn failing_history_has_no_sensitivity() {
+    assert_eq!(register_sensitivity(&register_history(Wrong::Stale, 3_000)), None);
     assert_eq!(
-        sensitivity("nosuch", &history(Wrong::Nothing, 60), 10, &Options::default()),
+        sensitivity("nosuch", &register_history(Wrong::Nothing, 60), 10, &Options::default()),
         Ok(None)
     );
 }
 
 /// Generates reads and writes of a hundred keys of an etcd, whose responses have revisions.
-fn revisions(operations: usize) -> Vec<Event> {
+fn etcd_history(operations: usize) -> Vec<Event> {
     let shape = Shape {
         operations,
         clients: 5,
@@ -105,7 +105,7 @@ fn revisions(operations: usize) -> Vec<Event> {
 }
 
 #[test]
-fn defects_of_transactions_over_registers_are_caught() {
+fn detects_injected_errors_in_register_transactions() {
     let mut history = History::default();
     for value in 1..=100 {
         let key = if value % 2 == 0 { "x" } else { "y" };
@@ -117,20 +117,20 @@ fn defects_of_transactions_over_registers_are_caught() {
             .ok(1, steps("r", value.into()));
     }
     let sensitivity = sensitivity("rw-register", &history.events, 10, &Options::default()).expect("transactions");
-    for (mutation, tried, caught, undecided) in counts(&sensitivity.expect("it holds")) {
+    for (mutation, tried, caught, undecided) in detection_counts(&sensitivity.expect("it holds")) {
         assert_eq!((tried, caught, undecided), (10, 10, 0), "{mutation:?}");
     }
 }
 
 /// Returns the numbers of errors that were injected, caught and left undecided.
-fn counts(sensitivity: &Sensitivity) -> Vec<(Mutation, usize, usize, usize)> {
+fn detection_counts(sensitivity: &Sensitivity) -> Vec<(Mutation, usize, usize, usize)> {
     let caught = sensitivity.caught.iter();
     caught
         .map(|one| (one.mutation, one.tried, one.caught, one.undecided))
         .collect()
 }
 
-fn of_etcd(events: &[Event], owns_store: bool) -> Sensitivity {
+fn etcd_sensitivity(events: &[Event], owns_store: bool) -> Sensitivity {
     let options = Options {
         owns_store,
         ..Options::default()
@@ -140,11 +140,11 @@ fn of_etcd(events: &[Event], owns_store: bool) -> Sensitivity {
 }
 
 #[test]
-fn revisions_show_the_defects_of_an_etcd() {
+fn revisions_reveal_injected_etcd_errors() {
     for owns_store in [false, true] {
-        let sensitivity = of_etcd(&revisions(1_500), owns_store);
+        let sensitivity = etcd_sensitivity(&etcd_history(1_500), owns_store);
         assert_eq!((sensitivity.keys, &sensitivity.unread_after_heal), (1, &None));
-        for (mutation, tried, caught, undecided) in counts(&sensitivity) {
+        for (mutation, tried, caught, undecided) in detection_counts(&sensitivity) {
             assert_eq!(tried, 10, "{mutation:?}");
             // An additional revision may be explained by other clients, if there may be any.
             let (most, none) = match mutation {
@@ -158,7 +158,7 @@ fn revisions_show_the_defects_of_an_etcd() {
 }
 
 /// Sets the revision in the header of the last answer.
-fn at(history: &mut History, revision: i64) {
+fn set_last_revision(history: &mut History, revision: i64) {
     match history.events.last_mut() {
         Some(Event::Ok(completion)) => completion.revision = Some(Revision(revision)),
         other => panic!("an answer, not {other:?}"),
@@ -166,12 +166,12 @@ fn at(history: &mut History, revision: i64) {
 }
 
 #[test]
-fn an_etcd_answers_no_more_than_was_recorded() {
+fn injected_etcd_responses_use_only_recorded_fields() {
     use Mutation::{DuplicatedEffect, LostAcknowledgement, StaleRead};
     // No revision was recorded, and without reads nothing is noticed.
     let mut history = History::default();
     history.write(0, "x", 1).write(0, "x", 2).write(0, "y", 3);
-    let silent = counts(&of_etcd(&history.events, true));
+    let silent = detection_counts(&etcd_sensitivity(&history.events, true));
     assert_eq!(
         silent,
         [
@@ -182,39 +182,39 @@ fn an_etcd_answers_no_more_than_was_recorded() {
     );
     // The values do not show the loss of the first write, since the second one overwrote it.
     history.read(1, "x", 2);
-    let read = counts(&of_etcd(&history.events, true));
+    let read = detection_counts(&etcd_sensitivity(&history.events, true));
     assert_eq!(read[0], (StaleRead, 1, 1, 0));
     assert_eq!(read[1], (LostAcknowledgement, 3, 1, 0));
     // With revisions it shows: the next change gets the revision of the lost one. The last write has no next change.
     let mut history = History::default();
     for (revision, key) in [(2, "x"), (3, "x"), (4, "y")] {
         history.write(0, key, revision);
-        at(&mut history, revision);
+        set_last_revision(&mut history, revision);
     }
-    let numbered = counts(&of_etcd(&history.events, true));
+    let numbered = detection_counts(&etcd_sensitivity(&history.events, true));
     assert_eq!(numbered[1], (LostAcknowledgement, 3, 2, 0));
 }
 
 #[test]
-fn a_serializable_read_cannot_be_too_old() {
+fn staleness_is_not_an_error_for_serializable_reads() {
     let request = Value::map([("key", "x".into()), ("serializable", true.into())]);
     let kv = Value::map([("key", "x".into()), ("value", 2.into())]);
     let mut history = History::default();
     history.write(0, "x", 1);
-    at(&mut history, 2);
+    set_last_revision(&mut history, 2);
     history.write(0, "x", 2);
-    at(&mut history, 3);
+    set_last_revision(&mut history, 3);
     history
         .invoke(1, "range", request)
         .ok(1, Value::map([("kvs", Value::List(vec![kv]))]));
-    at(&mut history, 3);
+    set_last_revision(&mut history, 3);
     assert_eq!(
-        counts(&of_etcd(&history.events, true))[0],
+        detection_counts(&etcd_sensitivity(&history.events, true))[0],
         (Mutation::StaleRead, 0, 0, 0)
     );
 }
 
-fn lists(wrong: Wrong, operations: usize) -> Vec<Event> {
+fn list_append_history(wrong: Wrong, operations: usize) -> Vec<Event> {
     generate::list_transactions(&Shape {
         operations,
         clients: 5,
@@ -224,21 +224,21 @@ fn lists(wrong: Wrong, operations: usize) -> Vec<Event> {
     })
 }
 
-fn of_lists(events: &[Event]) -> Option<Sensitivity> {
+fn list_append_sensitivity(events: &[Event]) -> Option<Sensitivity> {
     sensitivity("list-append", events, 10, &Options::default()).expect("transactions")
 }
 
 #[test]
-fn defects_of_transactions_that_are_read_are_caught() {
-    let sensitivity = of_lists(&lists(Wrong::Nothing, 1_000)).expect("it holds");
-    let counts = counts(&sensitivity);
+fn detects_injected_errors_in_transactions_with_reads() {
+    let sensitivity = list_append_sensitivity(&list_append_history(Wrong::Nothing, 1_000)).expect("it holds");
+    let counts = detection_counts(&sensitivity);
     let kinds: Vec<Mutation> = counts.iter().map(|(mutation, ..)| *mutation).collect();
     assert_eq!(kinds, Mutation::OF_TRANSACTIONS);
     for (mutation, tried, caught, undecided) in counts {
         assert_eq!((tried, undecided), (10, 0), "{mutation:?}");
         assert!(caught >= 9, "{mutation:?}: {caught}");
     }
-    assert_eq!(of_lists(&lists(Wrong::Lost, 1_000)), None);
+    assert_eq!(list_append_sensitivity(&list_append_history(Wrong::Lost, 1_000)), None);
 }
 
 fn step(function: &str, key: &str, value: Value) -> Value {
@@ -258,14 +258,14 @@ fn read(history: &mut History, process: u32, key: &str, list: &[i64]) {
 }
 
 #[test]
-fn transactions_that_nobody_reads_show_nothing() {
+fn detects_nothing_in_unread_transactions() {
     use Mutation::{FalseFailure, LostAcknowledgement, StaleRead};
     let mut history = History::default();
     append(&mut history, 0, "x", 1);
     append(&mut history, 1, "y", 2);
-    let silent = of_lists(&history.events).expect("appends alone always hold");
+    let silent = list_append_sensitivity(&history.events).expect("appends alone always hold");
     assert_eq!(
-        counts(&silent),
+        detection_counts(&silent),
         [
             (StaleRead, 0, 0, 0),
             (LostAcknowledgement, 2, 0, 0),
@@ -274,9 +274,9 @@ fn transactions_that_nobody_reads_show_nothing() {
     );
     // One of the two is read.
     read(&mut history, 2, "x", &[1]);
-    let read = of_lists(&history.events).expect("it holds");
+    let read = list_append_sensitivity(&history.events).expect("it holds");
     assert_eq!(
-        counts(&read),
+        detection_counts(&read),
         [
             (StaleRead, 1, 1, 0),
             (LostAcknowledgement, 2, 1, 0),

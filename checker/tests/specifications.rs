@@ -17,7 +17,7 @@ use tribunal_history::{Outcome, Value};
 
 /// Generates up to seven operations of up to four clients on one store. Some results are those of another store, and
 /// some operations are indeterminate.
-fn entries<S: Spec>(
+fn generate_entries<S: Spec>(
     rng: &mut ChaCha8Rng,
     draw: &impl Fn(&mut ChaCha8Rng) -> S::Op,
     forget: &impl Fn(&mut ChaCha8Rng, S::Ret) -> S::Ret,
@@ -63,14 +63,14 @@ fn entries<S: Spec>(
 
 /// Compares the engine, its certificates and its counterexamples with trying every order. There must be legal and
 /// illegal histories.
-fn agrees<S: Spec + std::fmt::Debug>(
+fn assert_matches_brute_force<S: Spec + std::fmt::Debug>(
     draw: impl Fn(&mut ChaCha8Rng) -> S::Op,
     forget: impl Fn(&mut ChaCha8Rng, S::Ret) -> S::Ret,
 ) {
     let mut rng = ChaCha8Rng::seed_from_u64(4);
     let mut legal = [0, 0];
     for round in 0..4_000 {
-        for partition in by_key(&entries::<S>(&mut rng, &draw, &forget)) {
+        for partition in by_key(&generate_entries::<S>(&mut rng, &draw, &forget)) {
             let expected = brute::try_every_order(&partition.to_vec());
             legal[usize::from(expected)] += 1;
             match Wgl::new(&partition)
@@ -80,7 +80,7 @@ fn agrees<S: Spec + std::fmt::Debug>(
                 Answer::Linearizable(order) => {
                     assert!(expected, "round {round}: {partition:#?}");
                     verify(&partition.entries, &order).expect("a certificate that holds");
-                    let part = in_part(&mut rng, &partition.to_vec());
+                    let part = restrict_to_parts(&mut rng, &partition.to_vec());
                     assert!(brute::try_every_order(&part), "round {round}: {partition:#?} {part:#?}");
                 }
                 Answer::NotLinearizable => {
@@ -98,7 +98,7 @@ fn agrees<S: Spec + std::fmt::Debug>(
 }
 
 /// Restricts the entries to some parts of the object.
-fn in_part<S: Spec>(rng: &mut ChaCha8Rng, entries: &[Entry<S>]) -> Vec<Entry<S>> {
+fn restrict_to_parts<S: Spec>(rng: &mut ChaCha8Rng, entries: &[Entry<S>]) -> Vec<Entry<S>> {
     let parts = entries.iter().flat_map(|entry| S::parts(&entry.op, entry.ret.as_ref()));
     let kept: BTreeSet<Value> = parts.filter(|_| rng.random_range(0..2) == 0).collect();
     let left = entries.iter().filter_map(|entry| {
@@ -112,7 +112,7 @@ fn in_part<S: Spec>(rng: &mut ChaCha8Rng, entries: &[Entry<S>]) -> Vec<Entry<S>>
     left.collect()
 }
 
-fn small(rng: &mut ChaCha8Rng) -> Value {
+fn small_value(rng: &mut ChaCha8Rng) -> Value {
     rng.random_range(1..=3i64).into()
 }
 
@@ -122,16 +122,16 @@ fn as_returned<R>(_: &mut ChaCha8Rng, ret: R) -> R {
 
 /// A deleted key is absent again, so the states of a key are not unique.
 #[test]
-fn register_with_deletes() {
+fn register_with_deletes_matches_brute_force() {
     use register::{Action, Op};
     let draw = |rng: &mut ChaCha8Rng| {
         let action = match rng.random_range(0..4) {
             0 => Action::Read,
-            1 => Action::Write(small(rng)),
+            1 => Action::Write(small_value(rng)),
             2 => Action::Delete,
             _ => Action::Cas {
                 expect: Value::Null,
-                value: small(rng),
+                value: small_value(rng),
             },
         };
         Op {
@@ -139,11 +139,11 @@ fn register_with_deletes() {
             action,
         }
     };
-    agrees::<Register>(draw, as_returned);
+    assert_matches_brute_force::<Register>(draw, as_returned);
 }
 
 #[test]
-fn cas_register() {
+fn cas_register_matches_brute_force() {
     use cas_register::{Action, Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| {
         let nil_or_small = |rng: &mut ChaCha8Rng| match rng.random_range(0..4i64) {
@@ -164,11 +164,11 @@ fn cas_register() {
         Ret::Differs(Some(_)) if rng.random_range(0..2) == 0 => Ret::Differs(None),
         ret => ret,
     };
-    agrees::<CasRegister>(draw, forget);
+    assert_matches_brute_force::<CasRegister>(draw, forget);
 }
 
 #[test]
-fn kv() {
+fn kv_matches_brute_force() {
     use kv::{Action, Op};
     let draw = |rng: &mut ChaCha8Rng| {
         let text = ["a", "b"][rng.random_range(0..2)];
@@ -183,11 +183,11 @@ fn kv() {
             action,
         }
     };
-    agrees::<Kv>(draw, as_returned);
+    assert_matches_brute_force::<Kv>(draw, as_returned);
 }
 
 #[test]
-fn multi_register() {
+fn multi_register_matches_brute_force() {
     use multi_register::{Op, Part};
     let draw = |rng: &mut ChaCha8Rng| {
         let part = |rng: &mut ChaCha8Rng| {
@@ -203,29 +203,29 @@ fn multi_register() {
         let index = rng.random_range(0..ret.len());
         match rng.random_range(0..8) {
             0 => ret[index] = None,
-            1 => ret[index] = Some(small(rng)),
+            1 => ret[index] = Some(small_value(rng)),
             _ => {}
         }
         ret
     };
-    agrees::<MultiRegister>(draw, forget);
+    assert_matches_brute_force::<MultiRegister>(draw, forget);
 }
 
 #[test]
-fn mutex() {
+fn mutex_matches_brute_force() {
     use mutex::{Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| [Op::Acquire, Op::Release][rng.random_range(0..2)];
     // A real lock only reports success.
     let forget = |rng: &mut ChaCha8Rng, ret| if rng.random_range(0..2) == 0 { Ret::Done } else { ret };
-    agrees::<Mutex>(draw, forget);
+    assert_matches_brute_force::<Mutex>(draw, forget);
 }
 
 #[test]
-fn set() {
+fn set_matches_brute_force() {
     use set::Op;
     let draw = |rng: &mut ChaCha8Rng| match rng.random_range(0..2) {
         0 => Op::Read,
-        _ => Op::Add(small(rng)),
+        _ => Op::Add(small_value(rng)),
     };
     let forget = |rng: &mut ChaCha8Rng, ret| match ret {
         set::Ret::Elements(elements) if rng.random_range(0..6) == 0 => {
@@ -233,11 +233,11 @@ fn set() {
         }
         ret => ret,
     };
-    agrees::<Set>(draw, forget);
+    assert_matches_brute_force::<Set>(draw, forget);
 }
 
 #[test]
-fn counter() {
+fn counter_matches_brute_force() {
     use counter::{Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| match rng.random_range(0..2) {
         0 => Op::Read,
@@ -247,45 +247,45 @@ fn counter() {
         Ret::Sum(sum) if rng.random_range(0..6) == 0 => Ret::Sum(sum + 1),
         ret => ret,
     };
-    agrees::<Counter>(draw, forget);
+    assert_matches_brute_force::<Counter>(draw, forget);
 }
 
 #[test]
-fn fifo_queue() {
+fn fifo_queue_matches_brute_force() {
     use fifo_queue::{Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| match rng.random_range(0..2) {
         0 => Op::Dequeue,
-        _ => Op::Enqueue(small(rng)),
+        _ => Op::Enqueue(small_value(rng)),
     };
     let forget = |rng: &mut ChaCha8Rng, ret| match ret {
-        Ret::Out(_) if rng.random_range(0..6) == 0 => Ret::Out(Some(small(rng))),
+        Ret::Out(_) if rng.random_range(0..6) == 0 => Ret::Out(Some(small_value(rng))),
         ret => ret,
     };
-    agrees::<FifoQueue>(draw, forget);
+    assert_matches_brute_force::<FifoQueue>(draw, forget);
 }
 
 #[test]
-fn unordered_queue() {
+fn unordered_queue_matches_brute_force() {
     use unordered_queue::{Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| match rng.random_range(0..2) {
-        0 => Op::dequeue(small(rng)),
-        _ => Op::enqueue(small(rng)),
+        0 => Op::dequeue(small_value(rng)),
+        _ => Op::enqueue(small_value(rng)),
     };
-    agrees::<UnorderedQueue>(draw, |_, _| Ret::Done);
+    assert_matches_brute_force::<UnorderedQueue>(draw, |_, _| Ret::Done);
 }
 
 #[test]
-fn unique_ids() {
+fn unique_ids_match_brute_force() {
     use unique_ids::{Op, Ret};
     let draw = |rng: &mut ChaCha8Rng| Op::generate(rng.random_range(0..8i64).into());
-    agrees::<UniqueIds>(draw, |_, _| Ret::Fresh);
+    assert_matches_brute_force::<UniqueIds>(draw, |_, _| Ret::Fresh);
 }
 
 /// The function, the value or null, and the output.
-type Sequential = (&'static str, Value, Value);
+type SequentialOperation = (&'static str, Value, Value);
 
 /// Checks a history of sequential operations.
-fn outcome(specification: &str, operations: &[Sequential]) -> Outcome {
+fn outcome(specification: &str, operations: &[SequentialOperation]) -> Outcome {
     let mut history = History::default();
     for (function, value, output) in operations {
         let input = match value {
@@ -304,7 +304,7 @@ fn outcome(specification: &str, operations: &[Sequential]) -> Outcome {
 }
 
 #[test]
-fn recorded_operations_are_checked_by_name() {
+fn checks_recorded_operations_by_specification_name() {
     let nil = || Value::Null;
     let list = |elements: &[i64]| Value::List(elements.iter().map(|&element| element.into()).collect());
     let put = Value::map([("key", "k".into()), ("value", "x".into())]);
@@ -316,7 +316,7 @@ fn recorded_operations_are_checked_by_name() {
             |key: &str, value: i64| Value::List(vec![function.into(), key.into(), (value > 0).then_some(value).into()]);
         Value::List(vec![part("x", x), part("y", y)])
     };
-    let checked: [(&str, Vec<Sequential>, Outcome); 21] = [
+    let checked: [(&str, Vec<SequentialOperation>, Outcome); 21] = [
         (
             "multi-register",
             vec![
@@ -474,7 +474,7 @@ fn recorded_operations_are_checked_by_name() {
 }
 
 #[test]
-fn what_is_no_operation_is_refused_by_every_specification() {
+fn every_specification_rejects_invalid_operations() {
     for specification in specifications() {
         let mut history = History::default();
         history

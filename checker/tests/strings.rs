@@ -25,7 +25,7 @@ fn history(steps: &[(&str, u32, &str)]) -> History {
 }
 
 /// Returns the only finding.
-fn finding(steps: &[(&str, u32, &str)]) -> Finding {
+fn only_finding(steps: &[(&str, u32, &str)]) -> Finding {
     let verdict = check("kv", &history(steps).events, &Options::default()).expect("strings under keys");
     let [finding] = verdict.findings.as_slice() else {
         panic!("one finding, not {:#?}", verdict.findings);
@@ -35,14 +35,14 @@ fn finding(steps: &[(&str, u32, &str)]) -> Finding {
 }
 
 #[test]
-fn a_text_without_what_had_been_added_is_a_stale_read() {
+fn read_missing_appended_token_is_stale_read() {
     let steps = [
         ("append", 0, "a"),
         ("append", 0, "b"),
         ("get", 1, "ab"),
         ("get", 1, "a"),
     ];
-    let finding = finding(&steps);
+    let finding = only_finding(&steps);
     assert_eq!(finding.class, AnomalyClass::StaleRead);
     assert_eq!(
         finding.sentence,
@@ -53,7 +53,7 @@ fn a_text_without_what_had_been_added_is_a_stale_read() {
 }
 
 #[test]
-fn what_a_text_goes_on_without_is_a_lost_write() {
+fn permanently_missing_token_is_lost_write() {
     let steps = [
         ("put", 0, "a"),
         ("append", 0, "b"),
@@ -61,7 +61,7 @@ fn what_a_text_goes_on_without_is_a_lost_write() {
         ("append", 2, "c"),
         ("get", 1, "ac"),
     ];
-    let finding = finding(&steps);
+    let finding = only_finding(&steps);
     assert_eq!(finding.class, AnomalyClass::LostWrite);
     assert_eq!(
         finding.sentence,
@@ -71,14 +71,14 @@ fn what_a_text_goes_on_without_is_a_lost_write() {
 }
 
 #[test]
-fn only_what_nobody_put_into_a_text_is_a_phantom() {
+fn only_unwritten_token_is_phantom() {
     let steps = [
         ("put", 0, "a"),
         ("append", 2, "b"),
         ("get", 1, "abx"),
         ("append", 0, "x"),
     ];
-    let finding = finding(&steps);
+    let finding = only_finding(&steps);
     assert_eq!(finding.class, AnomalyClass::PhantomValue);
     assert_eq!(
         finding.sentence,
@@ -88,11 +88,11 @@ fn only_what_nobody_put_into_a_text_is_a_phantom() {
 }
 
 #[test]
-fn an_addition_that_failed_and_is_there_took_effect() {
+fn reports_failed_append_that_took_effect() {
     // With an append that succeeded, and without any.
     for second in [("append", 0, "c"), ("put", 0, "a")] {
         let text = if second.0 == "put" { "ab" } else { "acb" };
-        let finding = finding(&[("put", 0, "a"), second, ("append fails", 2, "b"), ("get", 1, text)]);
+        let finding = only_finding(&[("put", 0, "a"), second, ("append fails", 2, "b"), ("get", 1, text)]);
         assert_eq!(finding.class, AnomalyClass::FailedTookEffect, "{finding:#?}");
         let said = "which contains \"b\", but append k b by client 2 on n3 had definitely failed";
         assert!(finding.sentence.contains(said), "{}", finding.sentence);
@@ -101,7 +101,7 @@ fn an_addition_that_failed_and_is_there_took_effect() {
 
 /// If one token is a prefix of another, or one was appended twice, a string cannot be split into its tokens.
 #[test]
-fn nobody_is_accused_where_a_text_can_be_read_in_two_ways() {
+fn ambiguous_tokens_give_generic_finding() {
     let two_ways: [&[(&str, u32, &str)]; 2] = [
         &[
             ("put", 0, "a"),
@@ -112,7 +112,7 @@ fn nobody_is_accused_where_a_text_can_be_read_in_two_ways() {
         &[("append", 0, "a"), ("append", 2, "a"), ("get", 1, "a")],
     ];
     for steps in two_ways {
-        let finding = finding(steps);
+        let finding = only_finding(steps);
         assert_eq!(finding.class, AnomalyClass::NotLinearizable, "{steps:?}");
         assert_eq!(finding.operations.len(), steps.len());
     }

@@ -6,14 +6,14 @@ use tribunal_history::import::{jepsen, reading};
 use tribunal_history::{AnomalyClass, Outcome};
 
 /// Checks rows in Jepsen's format.
-fn checked(specification: &str, rows: &str) -> HistoryVerdict {
+fn check_rows(specification: &str, rows: &str) -> HistoryVerdict {
     let rows = jepsen::rows(Reader::new(rows.as_bytes())).expect("rows");
     let events = reading::read(rows).expect("a history").events;
     check(specification, &events, &Options::default()).unwrap_or_else(|error| panic!("{specification}: {error}"))
 }
 
 /// Builds rows of sequential operations: the function, the input, and the output.
-fn rows(operations: &[(&str, &str, &str)]) -> String {
+fn sequential_rows(operations: &[(&str, &str, &str)]) -> String {
     let row = |(function, begin, end): &(&str, &str, &str)| {
         let row = |kind: &str, value: &str| format!("{{:process 0, :type :{kind}, :f :{function}, :value {value}}}\n");
         row("invoke", begin) + &row("ok", end)
@@ -22,7 +22,7 @@ fn rows(operations: &[(&str, &str, &str)]) -> String {
 }
 
 #[test]
-fn a_register_gives_back_what_was_written_and_no_look_alike() {
+fn register_distinguishes_values_by_type() {
     for (written, read, expected) in [
         ("7", "7", Outcome::Pass),
         ("7", "\"7\"", Outcome::Fail),
@@ -37,16 +37,16 @@ fn a_register_gives_back_what_was_written_and_no_look_alike() {
         ("{:b 1, :a 2}", "{:a 2, :b 1}", Outcome::Pass),
         ("{4 1}", "{\"4\" 1}", Outcome::Fail),
     ] {
-        let verdict = checked(
+        let verdict = check_rows(
             "cas-register",
-            &rows(&[("write", written, written), ("read", "nil", read)]),
+            &sequential_rows(&[("write", written, written), ("read", "nil", read)]),
         );
         assert_eq!(verdict.outcome, expected, "{written}, {read}: {}", verdict.detail);
     }
 }
 
 #[test]
-fn keys_that_look_alike_are_several_objects() {
+fn keys_of_different_types_are_distinct() {
     let keys = [
         "5", "\"5\"", ":k", "\":k\"", "\"k\"", "5.5", "\"5.5\"", "nil?", "\"nil\"",
     ];
@@ -68,7 +68,7 @@ fn keys_that_look_alike_are_several_objects() {
     for [_, request, read] in &pairs {
         operations.push(("read", request.as_str(), read.as_str()));
     }
-    let verdict = checked("cas-register", &rows(&operations));
+    let verdict = check_rows("cas-register", &sequential_rows(&operations));
     assert_eq!(
         (verdict.outcome, verdict.partitions),
         (Outcome::Pass, keys.len()),
@@ -78,7 +78,7 @@ fn keys_that_look_alike_are_several_objects() {
 }
 
 #[test]
-fn a_finding_says_of_which_type_a_value_is() {
+fn finding_shows_value_types() {
     for (specification, operations, class, said) in [
         (
             "cas-register",
@@ -93,7 +93,7 @@ fn a_finding_says_of_which_type_a_value_is() {
             "but only the keyword :a was written, never the string \":a\"",
         ),
     ] {
-        let verdict = checked(specification, &rows(&operations));
+        let verdict = check_rows(specification, &sequential_rows(&operations));
         let finding = &verdict.findings[0];
         assert_eq!(finding.class, class, "{}", finding.sentence);
         assert!(finding.sentence.contains(said), "{}", finding.sentence);

@@ -5,7 +5,7 @@ use tribunal_history::{AnomalyClass, Event, NodeId, Outcome, Value};
 
 use crate::support::History;
 
-fn checked(specification: &str, history: &History) -> HistoryVerdict {
+fn check_as(specification: &str, history: &History) -> HistoryVerdict {
     check(specification, &history.events, &Options::default())
         .unwrap_or_else(|error| panic!("{specification}: {error}"))
 }
@@ -18,12 +18,12 @@ fn value(value: impl Into<Value>) -> Value {
     Value::map([("value", value.into())])
 }
 
-fn under(key: &str, value: impl Into<Value>) -> Value {
+fn keyed_input(key: &str, value: impl Into<Value>) -> Value {
     Value::map([("key", key.into()), ("value", value.into())])
 }
 
 #[test]
-fn each_key_has_an_object_of_its_own() {
+fn keys_are_independent_objects() {
     let key = |key: &str| Value::map([("key", key.into())]);
     for (specification, steps) in [
         ("mutex", [("acquire", Value::Null), ("acquire", Value::Null)]),
@@ -36,12 +36,12 @@ fn each_key_has_an_object_of_its_own() {
             let mut history = History::default();
             for (process, (name, (function, step))) in (0..).zip(["a", second].into_iter().zip(&steps)) {
                 let (input, output) = match step.get("value") {
-                    Some(value) => (under(name, value.clone()), Value::Null),
+                    Some(value) => (keyed_input(name, value.clone()), Value::Null),
                     None => (key(name), step.clone()),
                 };
                 history.invoke(process, function, input).ok(process, output);
             }
-            checked(specification, &history)
+            check_as(specification, &history)
         };
         let apart = checked_with("b");
         assert_eq!(apart.outcome, Outcome::Pass, "{specification}: {}", apart.detail);
@@ -53,7 +53,7 @@ fn each_key_has_an_object_of_its_own() {
 }
 
 #[test]
-fn money_is_neither_made_nor_lost() {
+fn bank_total_is_conserved() {
     let transfer = || {
         let steps = [("from", 1.into()), ("to", 2.into()), ("amount", 5.into())];
         value(Value::map(steps))
@@ -63,9 +63,9 @@ fn money_is_neither_made_nor_lost() {
     history.invoke(0, "read", Value::Null).ok(0, balances(10, 10));
     history.invoke(0, "transfer", transfer()).ok(0, Value::Null);
     history.invoke(0, "read", Value::Null).ok(0, balances(5, 15));
-    assert_eq!(checked("bank", &history).outcome, Outcome::Pass);
+    assert_eq!(check_as("bank", &history).outcome, Outcome::Pass);
     history.invoke(1, "read", Value::Null).ok(1, balances(5, 10));
-    let verdict = checked("bank", &history);
+    let verdict = check_as("bank", &history);
     assert_eq!(verdict.outcome, Outcome::Fail);
     let sentence = &verdict.findings[0].sentence;
     assert!(
@@ -75,7 +75,7 @@ fn money_is_neither_made_nor_lost() {
 }
 
 #[test]
-fn an_account_has_a_balance_that_is_not_negative() {
+fn account_balance_must_not_be_negative() {
     for (second, said) in [
         (
             Value::map([("1", (-5).into()), ("2", 25.into())]),
@@ -91,7 +91,7 @@ fn an_account_has_a_balance_that_is_not_negative() {
         let first = Value::map([("1", 0.into()), ("2", 20.into())]);
         history.invoke(0, "read", Value::Null).ok(0, first);
         history.invoke(0, "read", Value::Null).ok(0, second);
-        let verdict = checked("bank", &history);
+        let verdict = check_as("bank", &history);
         assert_eq!(verdict.outcome, Outcome::Fail, "{said}");
         let sentence = &verdict.findings[0].sentence;
         assert!(sentence.contains(said), "{sentence}");
@@ -101,7 +101,7 @@ fn an_account_has_a_balance_that_is_not_negative() {
 /// An indeterminate request can only have removed a value if it began before a drain missed it, and only a drain
 /// removes several.
 #[test]
-fn what_an_indeterminate_request_took_depends_on_what_it_was_and_when() {
+fn indeterminate_request_explains_loss_only_if_kind_and_time_fit() {
     for (taker, is_early, expected) in [
         ("dequeue", true, Outcome::Fail),
         ("drain", true, Outcome::Pass),
@@ -119,12 +119,16 @@ fn what_an_indeterminate_request_took_depends_on_what_it_was_and_when() {
             history.invoke(1, taker, Value::Null).info(1);
         }
         history.invoke(2, "drain", Value::Null).ok(2, list(&[]));
-        assert_eq!(checked("total-queue", &history).outcome, expected, "{taker} {is_early}");
+        assert_eq!(
+            check_as("total-queue", &history).outcome,
+            expected,
+            "{taker} {is_early}"
+        );
     }
 }
 
 #[test]
-fn a_queue_that_was_drained_has_lost_nothing() {
+fn drained_queue_must_return_every_value() {
     let mut history = History::default();
     for number in 1..=3 {
         history.invoke(0, "enqueue", value(number)).ok(0, Value::Null);
@@ -135,13 +139,13 @@ fn a_queue_that_was_drained_has_lost_nothing() {
         ..History::default()
     };
     whole.invoke(2, "drain", Value::Null).ok(2, list(&[3, 1]));
-    assert_eq!(checked("total-queue", &whole).outcome, Outcome::Pass);
+    assert_eq!(check_as("total-queue", &whole).outcome, Outcome::Pass);
     let mut lossy = History {
         events: history.events.clone(),
         ..History::default()
     };
     lossy.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
-    let verdict = checked("total-queue", &lossy);
+    let verdict = check_as("total-queue", &lossy);
     assert_eq!(
         (verdict.outcome, verdict.findings[0].class),
         (Outcome::Fail, AnomalyClass::LostWrite)
@@ -153,11 +157,11 @@ fn a_queue_that_was_drained_has_lost_nothing() {
     };
     indeterminate.invoke(3, "dequeue", Value::Null).info(3);
     indeterminate.invoke(2, "drain", Value::Null).ok(2, list(&[3]));
-    assert_eq!(checked("total-queue", &indeterminate).outcome, Outcome::Pass);
+    assert_eq!(check_as("total-queue", &indeterminate).outcome, Outcome::Pass);
 }
 
 #[test]
-fn inserts_are_not_seen_without_those_before_them() {
+fn visible_insert_implies_earlier_inserts_are_visible() {
     let seen = |values: &[i64]| {
         let mut history = History::default();
         history.invoke(0, "write", value(1)).ok(0, Value::Null);
@@ -173,8 +177,8 @@ fn inserts_are_not_seen_without_those_before_them() {
         (&[1, 2, 3], Outcome::Fail, Outcome::Fail),
     ] {
         let history = seen(values);
-        assert_eq!(checked("causal-reverse", &history).outcome, reverse, "{values:?}");
-        assert_eq!(checked("set", &history).outcome, set, "{values:?}");
+        assert_eq!(check_as("causal-reverse", &history).outcome, reverse, "{values:?}");
+        assert_eq!(check_as("set", &history).outcome, set, "{values:?}");
     }
 }
 
@@ -189,7 +193,7 @@ fn a_value_leaves_the_queue_only_after_its_enqueue_began() {
             history.ok(0, 1.into()).invoke(1, "enqueue", value(1));
         }
         history.info(1).invoke(0, "drain", Value::Null).ok(0, list(&[]));
-        let verdict = checked("total-queue", &history);
+        let verdict = check_as("total-queue", &history);
         assert_eq!(verdict.outcome == Outcome::Fail, !overlaps, "{}", verdict.detail);
     }
 }

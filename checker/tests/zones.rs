@@ -1,6 +1,6 @@
 //! The engine for zones is compared with trying every order, and with the depth-first search on long histories.
 
-use crate::support::{Long, Planted};
+use crate::support::{LongHistoryShape, Planted};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tribunal_checker::check;
@@ -12,7 +12,7 @@ use tribunal_history::operation::pair;
 
 /// Generates up to seven operations of a few clients on a register. Most values are unique, some results are wrong, and
 /// some operations are indeterminate.
-fn entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
+fn generate_entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
     let mut store = Register::default();
     let mut entries: Vec<Entry<Register>> = Vec::new();
     let mut open: Vec<Option<usize>> = vec![None; rng.random_range(1..=4)];
@@ -77,12 +77,12 @@ fn entries(rng: &mut ChaCha8Rng) -> Vec<Entry<Register>> {
 }
 
 #[test]
-fn the_zones_agree_with_trying_every_order() {
+fn zone_engine_matches_brute_force() {
     let mut rng = ChaCha8Rng::seed_from_u64(5);
     let mut legal = [0, 0];
     let mut open = 0;
     for round in 0..30_000 {
-        let entries = entries(&mut rng);
+        let entries = generate_entries(&mut rng);
         let expected = brute::try_every_order(&entries);
         match zones::decide(&Partition::new(None, &entries).entries) {
             None => open += 1,
@@ -106,13 +106,13 @@ fn the_zones_agree_with_trying_every_order() {
 }
 
 #[test]
-fn the_zones_agree_with_the_search_on_long_histories() {
+fn zone_engine_matches_search_on_long_histories() {
     for (seed, planted) in (0..30).zip(
         [Planted::Nothing, Planted::StaleReads, Planted::LostWrites]
             .into_iter()
             .cycle(),
     ) {
-        let shape = Long {
+        let shape = LongHistoryShape {
             operations: 600,
             clients: 4,
             keys: 2,
@@ -134,7 +134,7 @@ fn the_zones_agree_with_the_search_on_long_histories() {
 }
 
 #[test]
-fn values_that_repeat_are_left_to_others() {
+fn zone_engine_declines_repeated_values() {
     let entry = |id: usize, op: Op, call: u64| Entry::<Register> {
         id,
         op,

@@ -5,33 +5,33 @@ use serde_json::json;
 use tribunal_checker::generate::Draw;
 use tribunal_history::Ending;
 
-use super::{Row, assert_agreement, of, push_final, schedule};
+use super::{Row, assert_agreement, push_final_read, random_schedule, rows_with_function};
 
 const OFFSETS: i64 = 7;
 
 /// Returns the offsets and the messages that a poll returned.
-fn records(poll: &Row) -> Vec<(i64, usize)> {
+fn polled_records(poll: &Row) -> Vec<(i64, usize)> {
     serde_json::from_value(poll.value.clone()).expect("pairs")
 }
 
 /// Returns the offset at which a poll must start: the requested one, or the position of its consumer.
-fn start(rows: &[Row], poll: &Row) -> Option<i64> {
+fn poll_start_offset(rows: &[Row], poll: &Row) -> Option<i64> {
     poll.offset.or_else(|| {
-        let previous = of(&rows[..poll.id], "poll")
+        let previous = rows_with_function(&rows[..poll.id], "poll")
             .filter(|other| other.client == poll.client)
             .last()
             .filter(|previous| previous.is_ok())?;
-        records(previous)
+        polled_records(previous)
             .last()
             .map(|(offset, _)| offset + 1)
-            .or_else(|| start(rows, previous))
+            .or_else(|| poll_start_offset(rows, previous))
     })
 }
 
 fn generate(draw: &mut Draw) -> Vec<Row> {
-    let mut rows = schedule(draw, 6, ["send", "poll"]);
-    push_final(&mut rows, 2, "poll");
-    push_final(&mut rows, 2, "poll");
+    let mut rows = random_schedule(draw, 6, ["send", "poll"]);
+    push_final_read(&mut rows, 2, "poll");
+    push_final_read(&mut rows, 2, "poll");
 
     let mut log = Vec::new();
     let sends = rows
@@ -52,13 +52,13 @@ fn generate(draw: &mut Draw) -> Vec<Row> {
     }
     log.sort_unstable();
 
-    for id in of(&rows, "poll").map(|poll| poll.id).collect_vec() {
-        let position = start(&rows, &rows[id]).filter(|_| rows[id].is_final || draw.percent(70));
+    for id in rows_with_function(&rows, "poll").map(|poll| poll.id).collect_vec() {
+        let position = poll_start_offset(&rows, &rows[id]).filter(|_| rows[id].is_final || draw.percent(70));
         if position.is_none() {
             rows[id].offset = Some(if rows[id].is_final { 0 } else { draw.below(3) as i64 });
         }
 
-        let from = start(&rows, &rows[id]).expect("it was just set") - i64::from(draw.percent(5));
+        let from = poll_start_offset(&rows, &rows[id]).expect("it was just set") - i64::from(draw.percent(5));
         let is_returned = |(offset, send): &&(i64, usize)| {
             *offset >= from && draw.percent(if rows[id].precedes(&rows[*send]) { 5 } else { 93 })
         };
@@ -69,8 +69,8 @@ fn generate(draw: &mut Draw) -> Vec<Row> {
 }
 
 /// Returns true if this log, sorted by offset, explains the history.
-fn explains(log: &[(i64, usize)], rows: &[Row], is_durable: bool) -> bool {
-    let polls = || of(rows, "poll").filter(|poll| poll.is_ok());
+fn log_explains_history(log: &[(i64, usize)], rows: &[Row], is_durable: bool) -> bool {
+    let polls = || rows_with_function(rows, "poll").filter(|poll| poll.is_ok());
     let is_ordered = log.iter().array_combinations().all(|[low, high]| {
         let is_reversed = match is_durable {
             true => rows[high.1].precedes(&rows[low.1]),
@@ -82,21 +82,21 @@ fn explains(log: &[(i64, usize)], rows: &[Row], is_durable: bool) -> bool {
         let rest = log
             .iter()
             .copied()
-            .filter(|(offset, _)| Some(*offset) >= start(rows, poll))
+            .filter(|(offset, _)| Some(*offset) >= poll_start_offset(rows, poll))
             .collect_vec();
-        rest.starts_with(&records(poll))
-            && records(poll)
+        rest.starts_with(&polled_records(poll))
+            && polled_records(poll)
                 .iter()
                 .all(|(_, send)| rows[*send].may_be_visible_to(poll))
     };
     // The final polls always run to the end of the log.
-    let is_kept = |record| polls().any(|poll| (poll.is_final || !is_durable) && records(poll).contains(record));
+    let is_kept = |record| polls().any(|poll| (poll.is_final || !is_durable) && polled_records(poll).contains(record));
 
     is_ordered && polls().all(is_excerpt) && log.iter().all(is_kept)
 }
 
-fn has_log(rows: &[Row], is_durable: bool) -> bool {
-    let placements = of(rows, "send").map(|send| {
+fn has_valid_log(rows: &[Row], is_durable: bool) -> bool {
+    let placements = rows_with_function(rows, "send").map(|send| {
         let offsets = match send.ending {
             Ending::Info => (0..OFFSETS).map(Some).chain([None]).collect(),
             _ => vec![send.offset],
@@ -105,7 +105,7 @@ fn has_log(rows: &[Row], is_durable: bool) -> bool {
     });
     placements
         .multi_cartesian_product()
-        .any(|log| explains(&log.into_iter().flatten().sorted().collect_vec(), rows, is_durable))
+        .any(|log| log_explains_history(&log.into_iter().flatten().sorted().collect_vec(), rows, is_durable))
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn logs_match_their_definition() {
     assert_agreement(
         generate,
         &[
-            ("kafka", None, &|rows| has_log(rows, false)),
-            ("log", None, &|rows| has_log(rows, true)),
+            ("kafka", None, &|rows| has_valid_log(rows, false)),
+            ("log", None, &|rows| has_valid_log(rows, true)),
         ],
     );
 }

@@ -51,7 +51,7 @@ impl Row {
 }
 
 /// Returns operations of two clients, many of which share a clock tick. They have no values yet.
-fn schedule(draw: &mut Draw, count: usize, functions: [&'static str; 2]) -> Vec<Row> {
+fn random_schedule(draw: &mut Draw, count: usize, functions: [&'static str; 2]) -> Vec<Row> {
     let mut clocks = [1; 2];
     let mut rows = Vec::new();
     for id in 0..count {
@@ -82,7 +82,7 @@ fn schedule(draw: &mut Draw, count: usize, functions: [&'static str; 2]) -> Vec<
 }
 
 /// Appends a final read by a new client or by one of the others.
-fn push_final(rows: &mut Vec<Row>, client: u64, function: &'static str) {
+fn push_final_read(rows: &mut Vec<Row>, client: u64, function: &'static str) {
     let id = rows.len();
     let start = 20 + 2 * id as u64;
     rows.push(Row {
@@ -98,7 +98,7 @@ fn push_final(rows: &mut Vec<Row>, client: u64, function: &'static str) {
     });
 }
 
-fn of<'a>(rows: &'a [Row], function: &'a str) -> impl Iterator<Item = &'a Row> + Clone {
+fn rows_with_function<'a>(rows: &'a [Row], function: &'a str) -> impl Iterator<Item = &'a Row> + Clone {
     rows.iter().filter(move |row| row.function == function)
 }
 
@@ -108,7 +108,7 @@ fn import(text: impl Into<Vec<u8>>) -> Vec<Event> {
 }
 
 /// Returns the events of a history as CSV, as JSON with other names and times, and as an export to EDN.
-fn forms(rows: &[Row], draw: &mut Draw) -> [Vec<Event>; 3] {
+fn import_in_each_format(rows: &[Row], draw: &mut Draw) -> [Vec<Event>; 3] {
     let key = ["4", "\"4\"", "\"a b\""][draw.below(3) as usize];
     let notation = draw.below(5);
     let time = |tick: u64| match notation {
@@ -158,7 +158,7 @@ fn assert_agreement(generate: impl Fn(&mut Draw) -> Vec<Row>, definitions: &[Def
     for seed in 0..cases {
         let mut draw = Draw::new(seed);
         let rows = generate(&mut draw);
-        let forms = forms(&rows, &mut draw);
+        let forms = import_in_each_format(&rows, &mut draw);
         for (index, (specification, consistency, is_valid)) in definitions.iter().enumerate() {
             let options = Options {
                 consistency: *consistency,

@@ -7,7 +7,7 @@
 use std::ops::Deref;
 use std::sync::LazyLock;
 
-use crate::small::{Odds, rounds, small, small_of};
+use crate::small::{HistoryOdds, rounds, small, small_history_with_size};
 use tribunal_checker::generate::Draw;
 use tribunal_checker::linearizability::revision_order::{self, Verdict};
 use tribunal_checker::linearizability::{
@@ -25,7 +25,7 @@ use tribunal_history::Value;
 
 /// Returns the random source for a kind of histories: the seed is the number of the kind, combined with the slice of a
 /// long test in `TRIBUNAL_DIFFERENTIAL_SLICE`.
-fn first(kind: u64) -> Draw {
+fn seeded_draw(kind: u64) -> Draw {
     let slice = std::env::var("TRIBUNAL_DIFFERENTIAL_SLICE");
     let slice = slice.map_or(0_u64, |slice| {
         slice.parse().expect("TRIBUNAL_DIFFERENTIAL_SLICE is a number")
@@ -39,7 +39,7 @@ static ONLY_GREEDY: LazyLock<bool> = LazyLock::new(|| {
 });
 
 /// Runs a search in small steps, and verifies its certificate. Returns the verdict.
-fn searched<S: Spec>(entries: &[&Entry<S>], mut search: impl Search) -> bool {
+fn search_and_verify<S: Spec>(entries: &[&Entry<S>], mut search: impl Search) -> bool {
     loop {
         if let Some(answer) = search.advance(7) {
             return is_legal(entries, &answer);
@@ -58,7 +58,7 @@ fn is_legal<S: Spec, O: Deref<Target = [u32]>>(entries: &[&Entry<S>], answer: &A
 }
 
 /// Returns whether some part that begins with a write is illegal.
-fn refuted_by_a_part<S: Spec>(partition: &Partition<'_, S>) -> bool {
+fn has_illegal_subhistory<S: Spec>(partition: &Partition<'_, S>) -> bool {
     (0..partition.entries.len() as u32).any(|blocked| {
         window::refutes(&partition.entries, blocked, window::WRITES_MAX, 1_000)
             .0
@@ -68,7 +68,7 @@ fn refuted_by_a_part<S: Spec>(partition: &Partition<'_, S>) -> bool {
 
 /// The numbers of histories by verdict and by engine.
 #[derive(Debug, Default)]
-struct Tally {
+struct VerdictCounts {
     legal: u64,
     illegal: u64,
     zones: u64,
@@ -77,7 +77,7 @@ struct Tally {
     windows: u64,
 }
 
-impl Tally {
+impl VerdictCounts {
     /// Checks a history by every engine and by trying every order.
     fn check<S: Spec + std::fmt::Debug>(&mut self, entries: Vec<Entry<S>>) {
         let expected = brute::try_every_order(&entries);
@@ -100,11 +100,11 @@ impl Tally {
             return;
         }
         assert_eq!(
-            searched(entries, Wgl::new(&partition)),
+            search_and_verify(entries, Wgl::new(&partition)),
             expected,
             "depth first: {entries:#?}"
         );
-        let is_refuted = refuted_by_a_part(&partition);
+        let is_refuted = has_illegal_subhistory(&partition);
         self.windows += u64::from(is_refuted);
         assert!(!is_refuted || !expected, "a window: {entries:#?}");
         if let Some(answer) = zones::decide(entries) {
@@ -113,7 +113,7 @@ impl Tally {
         }
     }
 
-    fn both_kinds(&self) {
+    fn assert_both_verdicts_occur(&self) {
         let least = rounds() / 100;
         assert!(
             self.legal > least && self.illegal > least,
@@ -127,23 +127,26 @@ impl Tally {
 }
 
 /// Checks histories of a specification, and each legal one again with one change.
-fn against_every_order<S: Spec + std::fmt::Debug>(kind: u64, mut op: impl FnMut(&mut Draw, usize) -> S::Op) -> Tally {
-    let mut draw = first(kind);
-    let mut tally = Tally::default();
+fn compare_with_brute_force<S: Spec + std::fmt::Debug>(
+    kind: u64,
+    mut op: impl FnMut(&mut Draw, usize) -> S::Op,
+) -> VerdictCounts {
+    let mut draw = seeded_draw(kind);
+    let mut tally = VerdictCounts::default();
     for _ in 0..rounds() {
-        let odds = Odds::any(&mut draw);
+        let odds = HistoryOdds::any(&mut draw);
         let entries = small::<S>(&mut draw, 6, odds, &mut op);
         if odds.lies == 0 {
-            tally.check(mutated(&mut draw, &entries));
+            tally.check(mutate_history(&mut draw, &entries));
         }
         tally.check(entries);
     }
-    tally.both_kinds();
+    tally.assert_both_verdicts_occur();
     tally
 }
 
 /// Replaces one result by another one, shortens one interval, or repeats one operation.
-fn mutated<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
+fn mutate_history<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
     let mut entries = entries.to_vec();
     let any = |draw: &mut Draw, entries: &[Entry<S>]| draw.below(entries.len() as u64) as usize;
     let one = any(draw, &entries);
@@ -167,18 +170,22 @@ fn mutated<S: Spec>(draw: &mut Draw, entries: &[Entry<S>]) -> Vec<Entry<S>> {
 
 /// Checks longer histories with many indeterminate operations by the searches, and compares them with exact sets of
 /// linearized operations: remembered dead ends only matter if configurations have different pasts.
-fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: impl FnMut(&mut Draw, usize) -> S::Op) {
+fn compare_with_breadth_first_search<S: Spec + std::fmt::Debug>(
+    seed: u64,
+    clients: u64,
+    mut op: impl FnMut(&mut Draw, usize) -> S::Op,
+) {
     let mut draw = Draw::new(seed);
     let mut legal = 0;
     let mut illegal = 0;
     let mut windows = 0;
     for round in 0..rounds() / 20 {
-        let odds = Odds {
+        let odds = HistoryOdds {
             lies: [10, 30][draw.below(2) as usize],
             indeterminate: [10, 30][draw.below(2) as usize],
             erased: 0,
         };
-        let entries = small_of::<S>(&mut draw, 12, clients, odds, &mut op);
+        let entries = small_history_with_size::<S>(&mut draw, 12, clients, odds, &mut op);
         let Some(expected) = brute::by_sets(&entries, 10_000) else {
             continue;
         };
@@ -186,11 +193,11 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
         let entries = &partition.entries;
         *if expected { &mut legal } else { &mut illegal } += 1;
         assert_eq!(
-            searched(entries, Wgl::new(&partition)),
+            search_and_verify(entries, Wgl::new(&partition)),
             expected,
             "round {round}, depth first: {entries:#?}"
         );
-        let is_refuted = refuted_by_a_part(&partition);
+        let is_refuted = has_illegal_subhistory(&partition);
         windows += u64::from(is_refuted);
         assert!(!is_refuted || !expected, "round {round}, a window: {entries:#?}");
         // A legal history stays legal when operations are left out.
@@ -207,8 +214,8 @@ fn against_all_sets<S: Spec + std::fmt::Debug>(seed: u64, clients: u64, mut op: 
 }
 
 #[test]
-fn registers_with_many_indeterminate() {
-    against_all_sets::<CasRegister>(21, 3, |draw, _| {
+fn registers_with_many_timeouts_match_brute_force() {
+    compare_with_breadth_first_search::<CasRegister>(21, 3, |draw, _| {
         let mut value = || Value::Int(draw.below(3) as i64);
         let expect = value();
         let to = value();
@@ -222,8 +229,8 @@ fn registers_with_many_indeterminate() {
 }
 
 #[test]
-fn strings_with_many_indeterminate() {
-    against_all_sets::<Kv>(22, 3, |draw, _| {
+fn strings_with_many_timeouts_match_brute_force() {
+    compare_with_breadth_first_search::<Kv>(22, 3, |draw, _| {
         let text = |draw: &mut Draw| ["a", "b", "ab", "ba"][draw.below(4) as usize].into();
         let action = match draw.below(20) {
             0..9 => kv::Action::Get,
@@ -239,8 +246,8 @@ fn strings_with_many_indeterminate() {
 }
 
 #[test]
-fn registers() {
-    let tally = against_every_order::<Register>(1, |draw, _| {
+fn registers_match_brute_force() {
+    let tally = compare_with_brute_force::<Register>(1, |draw, _| {
         let value = draw.below(3) as i64;
         match draw.below(3) {
             0 => register::Op::read("k"),
@@ -254,7 +261,7 @@ fn registers() {
 
 /// Values that look alike are different.
 #[test]
-fn registers_of_values_of_many_types() {
+fn mixed_type_registers_match_brute_force() {
     let values = [
         Value::Int(1),
         Value::from("1"),
@@ -263,7 +270,7 @@ fn registers_of_values_of_many_types() {
         Value::set([Value::Int(1)]),
         Value::List(vec![Value::Int(1)]),
     ];
-    against_every_order::<CasRegister>(23, |draw, _| {
+    compare_with_brute_force::<CasRegister>(23, |draw, _| {
         let mut value = || values[draw.below(values.len() as u64) as usize].clone();
         let expect = value();
         let to = value();
@@ -277,8 +284,8 @@ fn registers_of_values_of_many_types() {
 }
 
 #[test]
-fn registers_of_different_values() {
-    let tally = against_every_order::<Register>(2, |draw, made| {
+fn unique_value_registers_match_brute_force() {
+    let tally = compare_with_brute_force::<Register>(2, |draw, made| {
         let seen = |draw: &mut Draw| Some(draw.below(made as u64 + 1) as i64).filter(|value| *value > 0);
         match draw.below(3) {
             0 => register::Op::read("k"),
@@ -290,8 +297,8 @@ fn registers_of_different_values() {
 }
 
 #[test]
-fn registers_as_jepsen_records_them() {
-    against_every_order::<CasRegister>(3, |draw, _| {
+fn jepsen_registers_match_brute_force() {
+    compare_with_brute_force::<CasRegister>(3, |draw, _| {
         let mut value = || match draw.below(3) {
             0 => Value::Null,
             value => Value::Int(value as i64),
@@ -308,8 +315,8 @@ fn registers_as_jepsen_records_them() {
 }
 
 #[test]
-fn strings_that_are_appended_to() {
-    let tally = against_every_order::<Kv>(4, |draw, _| {
+fn appended_strings_match_brute_force() {
+    let tally = compare_with_brute_force::<Kv>(4, |draw, _| {
         let text = || ["a", "b", "ab"][draw.clone().below(3) as usize].into();
         let action = match draw.clone().below(7) {
             0..3 => kv::Action::Get,
@@ -330,8 +337,8 @@ fn strings_that_are_appended_to() {
 }
 
 #[test]
-fn lists_of_different_tokens() {
-    against_every_order::<Kv>(5, |draw, made| kv::Op {
+fn unique_token_lists_match_brute_force() {
+    compare_with_brute_force::<Kv>(5, |draw, made| kv::Op {
         key: "k".into(),
         action: match draw.below(2) {
             0 => kv::Action::Get,
@@ -341,32 +348,32 @@ fn lists_of_different_tokens() {
 }
 
 #[test]
-fn counters() {
-    against_every_order::<Counter>(6, |draw, _| match draw.below(2) {
+fn counters_match_brute_force() {
+    compare_with_brute_force::<Counter>(6, |draw, _| match draw.below(2) {
         0 => counter::Op::Read,
         _ => counter::Op::Add(draw.below(3) as i64 - 1),
     });
 }
 
 #[test]
-fn sets() {
-    against_every_order::<Set>(7, |draw, _| match draw.below(2) {
+fn sets_match_brute_force() {
+    compare_with_brute_force::<Set>(7, |draw, _| match draw.below(2) {
         0 => set::Op::Read,
         _ => set::Op::Add((draw.below(3) as i64).into()),
     });
 }
 
 #[test]
-fn mutexes() {
-    against_every_order::<Mutex>(8, |draw, _| match draw.below(2) {
+fn mutexes_match_brute_force() {
+    compare_with_brute_force::<Mutex>(8, |draw, _| match draw.below(2) {
         0 => mutex::Op::Acquire,
         _ => mutex::Op::Release,
     });
 }
 
 #[test]
-fn reentrant_mutexes() {
-    against_every_order::<ReentrantMutex>(8, |draw, _| {
+fn reentrant_mutexes_match_brute_force() {
+    compare_with_brute_force::<ReentrantMutex>(8, |draw, _| {
         let who = (draw.below(2) as i64).into();
         match draw.below(2) {
             0 => reentrant_mutex::Op::Acquire(who),
@@ -376,29 +383,29 @@ fn reentrant_mutexes() {
 }
 
 #[test]
-fn queues_in_order() {
-    against_every_order::<FifoQueue>(9, |draw, _| match draw.below(2) {
+fn fifo_queues_match_brute_force() {
+    compare_with_brute_force::<FifoQueue>(9, |draw, _| match draw.below(2) {
         0 => fifo_queue::Op::Dequeue,
         _ => fifo_queue::Op::Enqueue((draw.below(3) as i64).into()),
     });
 }
 
 #[test]
-fn queues_without_order() {
-    against_every_order::<UnorderedQueue>(10, |draw, _| match draw.below(2) {
+fn unordered_queues_match_brute_force() {
+    compare_with_brute_force::<UnorderedQueue>(10, |draw, _| match draw.below(2) {
         0 => unordered_queue::Op::dequeue(1.into()),
         _ => unordered_queue::Op::enqueue(1.into()),
     });
 }
 
 #[test]
-fn ids_that_are_unique() {
-    against_every_order::<UniqueIds>(11, |_, _| unique_ids::Op::generate(1.into()));
+fn unique_ids_match_brute_force() {
+    compare_with_brute_force::<UniqueIds>(11, |_, _| unique_ids::Op::generate(1.into()));
 }
 
 #[test]
-fn registers_read_and_written_together() {
-    against_every_order::<MultiRegister>(12, |draw, _| {
+fn multi_registers_match_brute_force() {
+    compare_with_brute_force::<MultiRegister>(12, |draw, _| {
         let parts = 1 + draw.below(2);
         let part = |draw: &mut Draw| {
             let key = ["x", "y"][draw.below(2) as usize];
@@ -412,7 +419,7 @@ fn registers_read_and_written_together() {
 }
 
 /// Draws a request on two keys.
-fn request(draw: &mut Draw, made: usize) -> etcd_kv::Op {
+fn random_etcd_request(draw: &mut Draw, made: usize) -> etcd_kv::Op {
     let key = |draw: &mut Draw| ["a", "b"][draw.below(2) as usize];
     // Values repeat now and then.
     let value = if draw.percent(70) {
@@ -460,7 +467,7 @@ fn request(draw: &mut Draw, made: usize) -> etcd_kv::Op {
 
 /// Erases fields as different clients do: some record all numbers, some only the values, and some not even the
 /// revision.
-fn recorded(draw: &mut Draw, entries: &mut [Entry<EtcdKv>]) {
+fn erase_random_fields(draw: &mut Draw, entries: &mut [Entry<EtcdKv>]) {
     let erases_numbers = draw.percent(60);
     for entry in entries {
         if draw.percent(2)
@@ -492,18 +499,18 @@ fn recorded(draw: &mut Draw, entries: &mut [Entry<EtcdKv>]) {
 }
 
 #[test]
-fn revisions() {
-    let mut draw = first(13);
+fn etcd_revisions_match_brute_force() {
+    let mut draw = seeded_draw(13);
     let mut decided = 0;
     let mut legal = 0;
     let mut left = 0;
     for round in 0..rounds() {
-        let odds = Odds {
+        let odds = HistoryOdds {
             erased: 0,
-            ..Odds::any(&mut draw)
+            ..HistoryOdds::any(&mut draw)
         };
-        let mut entries = small::<EtcdKv>(&mut draw, 7, odds, request);
-        recorded(&mut draw, &mut entries);
+        let mut entries = small::<EtcdKv>(&mut draw, 7, odds, random_etcd_request);
+        erase_random_fields(&mut draw, &mut entries);
         let expected = brute::try_every_order(&entries);
         let partition = Partition::new(None, &entries);
         let verdict = |exclusive| revision_order::decide(&partition.entries, exclusive, 1_000_000);
@@ -530,7 +537,7 @@ fn revisions() {
         if round % 8 == 0 {
             let entries = &partition.entries;
             assert_eq!(
-                searched(entries, Wgl::new(&partition)),
+                search_and_verify(entries, Wgl::new(&partition)),
                 expected,
                 "round {round}: {entries:#?}"
             );

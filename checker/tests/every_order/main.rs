@@ -8,9 +8,9 @@ mod small;
 mod worlds;
 
 mod engines;
+mod etcd_requests;
+mod locks_and_leases;
 mod online;
-mod online_all;
-mod online_order;
-mod requests;
-mod services;
+mod online_deletes;
+mod online_specifications;
 mod watches;

@@ -4,7 +4,7 @@
 use std::io::Cursor;
 use std::path::Path;
 
-use crate::small::{Odds, rounds, small};
+use crate::small::{HistoryOdds, rounds, small};
 use tribunal_checker::CheckError;
 use tribunal_checker::check::entries;
 use tribunal_checker::generate::{self, Draw, Shape, Wrong};
@@ -17,7 +17,7 @@ use tribunal_history::operation::{PairError, pair};
 use tribunal_history::{Ending, Event, Value};
 
 /// Follows all events. Returns the violation, if there is one, with the index of its event.
-fn followed(events: &[Event]) -> (Option<(usize, Violation)>, Followed) {
+fn check_online(events: &[Event]) -> (Option<(usize, Violation)>, Followed) {
     let mut zones = Zones::<Register>::default();
     for (index, event) in events.iter().enumerate() {
         if let Some(violation) = zones.event(event).expect("a history of registers") {
@@ -28,7 +28,7 @@ fn followed(events: &[Event]) -> (Option<(usize, Violation)>, Followed) {
 }
 
 /// Returns the entries as they were known after the event at `until`.
-fn known_at(entries: &[Entry<Register>], until: u64) -> Vec<Entry<Register>> {
+fn entries_known_at(entries: &[Entry<Register>], until: u64) -> Vec<Entry<Register>> {
     let begun = entries.iter().filter(|entry| entry.call <= until);
     begun
         .map(|entry| {
@@ -43,7 +43,7 @@ fn known_at(entries: &[Entry<Register>], until: u64) -> Vec<Entry<Register>> {
 }
 
 /// Draws an operation on a register. Most values are unique.
-fn op(draw: &mut Draw, made: usize, repeats: u32) -> Op {
+fn random_op(draw: &mut Draw, made: usize, repeats: u32) -> Op {
     let last = made as i64 + 1;
     let known = |draw: &mut Draw| -> Value {
         let value = last - draw.below(4) as i64;
@@ -58,29 +58,29 @@ fn op(draw: &mut Draw, made: usize, repeats: u32) -> Op {
 }
 
 #[test]
-fn following_agrees_with_trying_every_order_at_every_moment() {
+fn online_check_matches_brute_force_on_every_prefix() {
     let mut counts = [0u64; 3];
     for round in 0..5 * rounds() {
         let mut draw = Draw::new(round);
-        let odds = Odds {
+        let odds = HistoryOdds {
             erased: 0,
-            ..Odds::any(&mut draw)
+            ..HistoryOdds::any(&mut draw)
         };
         let repeats = [0, 0, 10][draw.below(3) as usize];
-        let entries = small::<Register>(&mut draw, 7, odds, |draw, made| op(draw, made, repeats));
+        let entries = small::<Register>(&mut draw, 7, odds, |draw, made| random_op(draw, made, repeats));
         let events = generate::events(&entries);
-        match followed(&events) {
+        match check_online(&events) {
             (Some((index, violation)), _) => {
                 counts[0] += 1;
                 let now = events[index].seq().0;
                 let before = index.checked_sub(1).map(|index| events[index].seq().0);
                 assert!(
-                    !brute::try_every_order(&known_at(&entries, now)),
+                    !brute::try_every_order(&entries_known_at(&entries, now)),
                     "round {round}: {violation:?} is none: {entries:#?}"
                 );
                 if let Some(before) = before {
                     assert!(
-                        brute::try_every_order(&known_at(&entries, before)),
+                        brute::try_every_order(&entries_known_at(&entries, before)),
                         "round {round}: {violation:?} was certain before: {entries:#?}"
                     );
                 }
@@ -98,7 +98,7 @@ fn following_agrees_with_trying_every_order_at_every_moment() {
 }
 
 #[test]
-fn definite_failures_are_followed() {
+fn online_check_handles_definite_failures() {
     let written = [
         Entry {
             id: 0,
@@ -116,12 +116,12 @@ fn definite_failures_are_followed() {
         },
     ];
     let mut events = generate::events(&written);
-    assert_eq!(followed(&events).0, None);
+    assert_eq!(check_online(&events).0, None);
     let Some(Event::Ok(completion)) = events.pop() else {
         panic!("the write ends last");
     };
     events.push(Event::Fail(completion));
-    let (found, _) = followed(&events);
+    let (found, _) = check_online(&events);
     let (index, violation) = found.expect("it had been seen");
     assert_eq!((index, violation.reason), (3, Reason::DidNotHappen));
     // A failed write that was not seen had no effect, and its value may be written again.
@@ -142,7 +142,7 @@ fn definite_failures_are_followed() {
 }
 
 #[test]
-fn long_histories_are_followed_in_little_memory() {
+fn online_check_of_long_history_uses_little_memory() {
     for (seed, wrong) in (0..12).zip([Wrong::Nothing, Wrong::Stale, Wrong::Lost].into_iter().cycle()) {
         let shape = Shape {
             operations: 20_000,
@@ -160,7 +160,7 @@ fn long_histories_are_followed_in_little_memory() {
         let operations = pair(&events).expect("well formed");
         let entries = entries::<Register>(&operations).expect("registers");
         let expected = zones::decide(&entries.partitions()[0].entries).expect("all values are different");
-        let (found, seen) = followed(&events);
+        let (found, seen) = check_online(&events);
         assert_eq!(
             found.is_some(),
             expected == Answer::NotLinearizable,
@@ -178,7 +178,7 @@ fn long_histories_are_followed_in_little_memory() {
 }
 
 #[test]
-fn streams_of_many_keys_are_followed_and_hold_what_was_planted() {
+fn online_check_finds_planted_violations_among_many_keys() {
     for (wrong, expected) in [(Wrong::Nothing, false), (Wrong::Stale, true), (Wrong::Lost, true)] {
         let shape = Shape {
             operations: 30_000,
@@ -206,7 +206,7 @@ fn streams_of_many_keys_are_followed_and_hold_what_was_planted() {
 }
 
 #[test]
-fn who_reads_ahead_sees_all_events_until_he_has_seen_enough() {
+fn read_ahead_delivers_all_events_until_stopped() {
     let shape = Shape {
         operations: 30_000,
         clients: 10,
@@ -254,7 +254,7 @@ fn who_reads_ahead_sees_all_events_until_he_has_seen_enough() {
 }
 
 #[test]
-fn contradictory_events_are_named() {
+fn reports_inconsistent_events() {
     let one = generate::events(&[Entry {
         id: 0,
         op: Op::read("k"),

@@ -12,11 +12,11 @@ use tribunal_checker::spec::etcd_kv::{Answer, EtcdKv, Op, Range, Request, Txn};
 use tribunal_checker::{Options, check};
 use tribunal_history::{Event, Outcome};
 
-use crate::services::{HISTORIES, events_of};
+use crate::locks_and_leases::{HISTORIES, events_of};
 
 /// An alteration that no correct store can produce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Wrong {
+enum PlantedError {
     Dropped,
     Repeated,
     Swapped,
@@ -31,8 +31,8 @@ enum Wrong {
     CompactionInvented,
 }
 
-fn all_wrong() -> Vec<Wrong> {
-    use Wrong::*;
+fn all_planted_errors() -> Vec<PlantedError> {
+    use PlantedError::*;
     let others = [
         Dropped,
         Repeated,
@@ -74,7 +74,7 @@ fn keys_at(model: &mut EtcdKv, revision: u64) -> BTreeMap<String, Json> {
 }
 
 /// Returns the events of each revision, with their keys and previous values.
-fn changes(model: &mut EtcdKv) -> Vec<Vec<(String, Json)>> {
+fn events_by_revision(model: &mut EtcdKv) -> Vec<Vec<(String, Json)>> {
     let mut all = vec![Vec::new(); 2];
     let mut before = BTreeMap::new();
     for revision in 2..=model.revision() {
@@ -100,7 +100,7 @@ fn changes(model: &mut EtcdKv) -> Vec<Vec<(String, Json)>> {
 
 /// Draws a watch that was open while the store went from revision `opened` to `closed`. Returns its request and its
 /// responses.
-fn watch(draw: &mut Draw, changes: &[Vec<(String, Json)>], opened: u64, closed: u64) -> (Json, Vec<Json>) {
+fn random_watch(draw: &mut Draw, changes: &[Vec<(String, Json)>], opened: u64, closed: u64) -> (Json, Vec<Json>) {
     let mut input = json!({"key": "k", "end": "l"});
     if draw.percent(60) {
         input["key"] = format!("k{}", draw.below(4)).into();
@@ -164,7 +164,7 @@ fn revision(event: &Json) -> u64 {
 }
 
 /// Alters a response and the one after it; `None` if this kind does not fit them.
-fn alter(wrong: Wrong, responses: &mut Vec<Json>, at: usize, compacted: u64) -> Option<()> {
+fn plant_error(wrong: PlantedError, responses: &mut Vec<Json>, at: usize, compacted: u64) -> Option<()> {
     let is_whole = |response: &Json| response.get("fragment").is_none();
     let next = responses
         .get(at + 1)
@@ -177,23 +177,23 @@ fn alter(wrong: Wrong, responses: &mut Vec<Json>, at: usize, compacted: u64) -> 
             .map_or_else(|| "never written".into(), |number| (number + 1).into());
     };
     match wrong {
-        Wrong::Dropped => drop(responses.remove(at)),
-        Wrong::Repeated => events.push(events.last()?.clone()),
-        Wrong::Swapped => responses.swap(at, at + 1),
-        Wrong::Split => {
+        PlantedError::Dropped => drop(responses.remove(at)),
+        PlantedError::Repeated => events.push(events.last()?.clone()),
+        PlantedError::Swapped => responses.swap(at, at + 1),
+        PlantedError::Split => {
             let rest = events.pop().filter(|_| !events.is_empty())?;
             responses.insert(at + 1, json!({"watch": 1, "events": [rest]}));
         }
-        Wrong::Field(index) => change(&mut events[0].get_mut("put")?[index]),
-        Wrong::PreviousField(index) => change(&mut events[0].get_mut("prev")?[index]),
-        Wrong::PreviousMissing if revision(&events[0]) <= compacted => return None,
-        Wrong::PreviousMissing => drop(events[0].as_object_mut()?.remove("prev")?),
-        Wrong::PutAsDelete => {
+        PlantedError::Field(index) => change(&mut events[0].get_mut("put")?[index]),
+        PlantedError::PreviousField(index) => change(&mut events[0].get_mut("prev")?[index]),
+        PlantedError::PreviousMissing if revision(&events[0]) <= compacted => return None,
+        PlantedError::PreviousMissing => drop(events[0].as_object_mut()?.remove("prev")?),
+        PlantedError::PutAsDelete => {
             let kv = events[0].as_object_mut()?.remove("put")?;
             events[0]["delete"] = json!([kv[0], kv[3]]);
         }
-        Wrong::ProgressAhead => responses.insert(at + 1, json!({"watch": 1, "revision": later})),
-        Wrong::CompactionInvented => {
+        PlantedError::ProgressAhead => responses.insert(at + 1, json!({"watch": 1, "revision": later})),
+        PlantedError::CompactionInvented => {
             responses.truncate(at + 1);
             responses.push(json!({"watch": 1, "canceled": true, "compacted": later.max(compacted) + 1}));
         }
@@ -202,9 +202,9 @@ fn alter(wrong: Wrong, responses: &mut Vec<Json>, at: usize, compacted: u64) -> 
 }
 
 /// Generates a history. Returns `None` if the alteration found no place.
-fn history(draw: &mut Draw, shape: &Requests, mut wrong: Option<Wrong>) -> Option<Vec<Event>> {
+fn generate_history(draw: &mut Draw, shape: &Requests, mut wrong: Option<PlantedError>) -> Option<Vec<Event>> {
     let (requests, mut model, revisions) = requests_with_model(shape);
-    let changes = changes(&mut model);
+    let changes = events_by_revision(&mut model);
     let compactions = requests.iter().filter_map(|event| match event {
         Event::Invoke(one) if one.function == "compact" => one.input.get("revision")?.as_int(),
         _ => None,
@@ -217,9 +217,9 @@ fn history(draw: &mut Draw, shape: &Requests, mut wrong: Option<Wrong>) -> Optio
     for process in 1_000_000..1_000_001 + draw.below(2 + shape.requests as u64 / 8) {
         let begin = draw.below(requests.len() as u64);
         let end = (begin + draw.below(60)).min(requests.len() as u64 - 1);
-        let (input, mut responses) = watch(draw, &changes, revisions[begin as usize], revisions[end as usize]);
+        let (input, mut responses) = random_watch(draw, &changes, revisions[begin as usize], revisions[end as usize]);
         let at = 1 + draw.below(responses.len() as u64) as usize;
-        wrong = wrong.filter(|wrong| alter(*wrong, &mut responses, at, compacted).is_none());
+        wrong = wrong.filter(|wrong| plant_error(*wrong, &mut responses, at, compacted).is_none());
         let input = json!({"watches": [input], "ms": 100});
         lines.push((
             begin,
@@ -234,7 +234,7 @@ fn history(draw: &mut Draw, shape: &Requests, mut wrong: Option<Wrong>) -> Optio
     wrong.is_none().then(|| events_of(lines))
 }
 
-fn shape(draw: &mut Draw) -> Requests {
+fn random_workload(draw: &mut Draw) -> Requests {
     Requests {
         requests: 10 + draw.below(90) as usize,
         clients: 1 + draw.below(8) as usize,
@@ -253,13 +253,13 @@ fn options() -> Options {
 }
 
 #[test]
-fn watches_of_the_model_are_never_accused() {
+fn valid_watch_histories_have_no_violations() {
     let mut passed = 0;
     let mut open = 0;
     for seed in 0..HISTORIES {
         let mut draw = Draw::new(seed);
-        let shape = shape(&mut draw);
-        let events = history(&mut draw, &shape, None).expect("nothing is altered");
+        let shape = random_workload(&mut draw);
+        let events = generate_history(&mut draw, &shape, None).expect("nothing is altered");
         let verdict = check("watch", &events, &options()).expect("a history of watches");
         assert_ne!(verdict.outcome, Outcome::Fail, "seed {seed}: {}", verdict.detail);
         passed += u64::from(verdict.outcome == Outcome::Pass);
@@ -274,15 +274,15 @@ fn watches_of_the_model_are_never_accused() {
 
 #[test]
 fn each_kind_of_impossible_event_is_found() {
-    let kinds = all_wrong();
+    let kinds = all_planted_errors();
     // By kind: the number of histories, and of those that were found.
-    let mut counts: BTreeMap<Wrong, [u64; 2]> = BTreeMap::new();
+    let mut counts: BTreeMap<PlantedError, [u64; 2]> = BTreeMap::new();
     for (seed, wrong) in (0..HISTORIES).zip(kinds.iter().cycle()) {
         let mut draw = Draw::new(seed);
         let (shape, events) = (0..10_000)
             .find_map(|_| {
-                let shape = shape(&mut draw);
-                Some((shape, history(&mut draw, &shape, Some(*wrong))?))
+                let shape = random_workload(&mut draw);
+                Some((shape, generate_history(&mut draw, &shape, Some(*wrong))?))
             })
             .expect("some history has a place for it");
         let verdict = check("watch", &events, &options()).expect("a history of watches");
@@ -305,7 +305,7 @@ fn sensitivity_counts_only_errors_that_a_watch_would_show() {
         requests: 1_000,
         keys: 4,
         lost: 2,
-        ..shape(&mut draw)
+        ..random_workload(&mut draw)
     };
     let caught = |specification, events: &[Event]| {
         let found = sensitivity(specification, events, 20, &options())
@@ -314,7 +314,7 @@ fn sensitivity_counts_only_errors_that_a_watch_would_show() {
         assert!(found.caught.iter().all(|kind| kind.tried >= 5), "{found:?}");
         found.caught.iter().map(|kind| kind.caught).collect::<Vec<_>>()
     };
-    let watched = history(&mut draw, &shape, None).expect("nothing is altered");
+    let watched = generate_history(&mut draw, &shape, None).expect("nothing is altered");
     assert!(caught("watch", &watched).iter().all(|caught| *caught >= 3));
     let (unwatched, ..) = requests_with_model(&shape);
     assert_eq!(caught("watch", &unwatched), [0, 0, 0]);

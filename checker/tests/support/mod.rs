@@ -115,7 +115,7 @@ pub fn differs(actual: impl Into<Value>) -> Value {
 
 /// The shape of a small history.
 #[derive(Clone, Copy, Debug)]
-pub struct Small {
+pub struct SmallHistoryShape {
     pub operations: usize,
     pub processes: u32,
     pub keys: u32,
@@ -128,7 +128,7 @@ pub struct Small {
     pub lies: u32,
 }
 
-impl Small {
+impl SmallHistoryShape {
     /// Draws a shape.
     pub fn any(rng: &mut ChaCha8Rng, operations_max: usize) -> Self {
         Self {
@@ -145,7 +145,7 @@ impl Small {
     /// Generates a history of this shape: processes act on a store at random moments, and some results are wrong.
     pub fn history(&self, rng: &mut ChaCha8Rng) -> History {
         #[derive(Clone)]
-        struct Open {
+        struct PendingOperation {
             function: &'static str,
             input: Value,
             output: Option<Value>,
@@ -154,7 +154,7 @@ impl Small {
         let mut store: BTreeMap<String, Value> = BTreeMap::new();
         let mut names: Vec<u32> = (0..self.processes).collect();
         let mut next_name = self.processes;
-        let mut open: BTreeMap<u32, Open> = BTreeMap::new();
+        let mut open: BTreeMap<u32, PendingOperation> = BTreeMap::new();
         let mut begun = 0;
         // Some operations are left open at the end.
         let events = self.operations * 4;
@@ -178,7 +178,7 @@ impl Small {
                     history.invoke(name, function, input.clone());
                     open.insert(
                         name,
-                        Open {
+                        PendingOperation {
                             function,
                             input,
                             output: None,
@@ -186,9 +186,9 @@ impl Small {
                     );
                 }
                 None => {}
-                Some(Open { output: None, .. }) => {
+                Some(PendingOperation { output: None, .. }) => {
                     let one = open.get_mut(&name).expect("it is open");
-                    one.output = Some(act(&mut store, one.function, &one.input));
+                    one.output = Some(apply_operation(&mut store, one.function, &one.input));
                 }
                 Some(one) => {
                     open.remove(&name);
@@ -200,7 +200,7 @@ impl Small {
                     } else if draw < self.info + self.fail {
                         history.fail(name);
                     } else if rng.random_range(0..100) < self.lies {
-                        history.ok(name, self.lie(rng, one.function));
+                        history.ok(name, self.wrong_output(rng, one.function));
                     } else {
                         history.ok(name, one.output.expect("it acted"));
                     }
@@ -210,7 +210,7 @@ impl Small {
         history
     }
 
-    fn lie(&self, rng: &mut ChaCha8Rng, function: &str) -> Value {
+    fn wrong_output(&self, rng: &mut ChaCha8Rng, function: &str) -> Value {
         let value = rng.random_range(0..=self.values);
         let value: Value = (value > 0).then_some(value).into();
         match function {
@@ -223,7 +223,7 @@ impl Small {
 }
 
 /// Applies an operation to a store and returns its output.
-fn act(store: &mut BTreeMap<String, Value>, function: &str, input: &Value) -> Value {
+fn apply_operation(store: &mut BTreeMap<String, Value>, function: &str, input: &Value) -> Value {
     let key = input.get("key").and_then(Value::as_text).expect("a key").to_owned();
     let now = store.get(&key).cloned().unwrap_or_default();
     let value = input.get("value").cloned().unwrap_or_default();
@@ -243,7 +243,7 @@ fn act(store: &mut BTreeMap<String, Value>, function: &str, input: &Value) -> Va
 
 /// The shape of a long history with unique values.
 #[derive(Clone, Copy, Debug)]
-pub struct Long {
+pub struct LongHistoryShape {
     pub operations: usize,
     pub clients: u32,
     pub keys: u32,
@@ -263,10 +263,10 @@ pub enum Planted {
     LostWrites,
 }
 
-impl Long {
+impl LongHistoryShape {
     /// Generates a history of this shape.
     pub fn history(&self, planted: Planted) -> History {
-        struct Open {
+        struct PendingOperation {
             function: &'static str,
             input: Value,
             output: Option<Value>,
@@ -276,7 +276,7 @@ impl Long {
         let mut store: BTreeMap<String, Value> = BTreeMap::new();
         let mut old_copy: Option<BTreeMap<String, Value>> = None;
         let mut lost_at = usize::MAX;
-        let mut clients: Vec<Option<Open>> = (0..self.clients).map(|_| None).collect();
+        let mut clients: Vec<Option<PendingOperation>> = (0..self.clients).map(|_| None).collect();
         let mut processes: Vec<u32> = (0..self.clients).collect();
         let mut next_process = self.clients;
         let mut begun = 0;
@@ -307,7 +307,7 @@ impl Long {
                         _ => ("cas", cas(&key, now, value)),
                     };
                     history.invoke(process, function, input.clone());
-                    clients[index] = Some(Open {
+                    clients[index] = Some(PendingOperation {
                         function,
                         input,
                         output: None,
@@ -328,8 +328,10 @@ impl Long {
                         && begun > lost_at
                         && begun < lost_at.saturating_add(middle / 10);
                     open.output = Some(match &mut old_copy {
-                        Some(copy) if is_stale && open.function == "read" => act(copy, open.function, &open.input),
-                        _ => act(&mut store, open.function, &open.input),
+                        Some(copy) if is_stale && open.function == "read" => {
+                            apply_operation(copy, open.function, &open.input)
+                        }
+                        _ => apply_operation(&mut store, open.function, &open.input),
                     });
                     clients[index] = Some(open);
                 }
@@ -341,7 +343,7 @@ impl Long {
                 && let Some((function, input)) = late.pop()
                 && rng.random_range(0..2) == 0
             {
-                act(&mut store, function, &input);
+                apply_operation(&mut store, function, &input);
             }
         }
         history

@@ -7,12 +7,12 @@ use tribunal_history::{Cause, CauseCode, Completion, Event, Invocation, NodeId, 
 
 /// A register under one key, with the revision of its store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Numbered {
+pub struct RevisionedRegister {
     register: Register,
     revision: i64,
 }
 
-impl Default for Numbered {
+impl Default for RevisionedRegister {
     fn default() -> Self {
         Self {
             register: Register::default(),
@@ -23,24 +23,24 @@ impl Default for Numbered {
 
 /// A request, after the given number of changes to other keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct NumberedOp {
+pub struct RevisionedOp {
     pub op: Op,
     pub others: i64,
 }
 
-impl Spec for Numbered {
-    type Op = NumberedOp;
+impl Spec for RevisionedRegister {
+    type Op = RevisionedOp;
     type Ret = (Ret, i64);
 
-    fn invoke(&mut self, request: &NumberedOp) -> (Ret, i64) {
+    fn invoke(&mut self, request: &RevisionedOp) -> (Ret, i64) {
         self.revision += request.others;
         let ret = self.register.invoke(&request.op);
-        self.revision += i64::from(changes(&ret));
+        self.revision += i64::from(is_mutation(&ret));
         (ret, self.revision)
     }
 }
 
-fn changes(ret: &Ret) -> bool {
+fn is_mutation(ret: &Ret) -> bool {
     matches!(ret, Ret::Written | Ret::Swapped | Ret::Deleted(true))
 }
 
@@ -107,7 +107,7 @@ pub struct Run {
 }
 
 /// An open operation of a client.
-struct Busy {
+struct PendingOperation {
     process: ProcessId,
     key: usize,
     op: Op,
@@ -120,7 +120,7 @@ impl Run {
     pub fn events(&self, mut sink: impl FnMut(Event)) {
         let mut draw = Draw::new(self.seed);
         let mut store: Vec<Register> = (0..self.keys).map(|_| Register::default()).collect();
-        let mut clients: Vec<Option<Busy>> = (0..self.clients).map(|_| None).collect();
+        let mut clients: Vec<Option<PendingOperation>> = (0..self.clients).map(|_| None).collect();
         let mut processes: Vec<u32> = (0..self.clients as u32).collect();
         let mut seen: Vec<Value> = vec![Value::Null; self.keys as usize];
         // Indeterminate operations that will still take effect.
@@ -134,19 +134,19 @@ impl Run {
             let client = draw.below(self.clients as u64) as usize;
             if !late.is_empty() && draw.percent(1) {
                 let (key, op) = late.swap_remove(draw.below(late.len() as u64) as usize);
-                revision += i64::from(changes(&store[key].invoke(&op)));
+                revision += i64::from(is_mutation(&store[key].invoke(&op)));
             }
             let event = match clients[client].take() {
                 None if begun == self.operations => continue,
                 None => {
                     let key = draw.below(self.keys) as usize;
-                    let op = self.op(&mut draw, key, &seen[key], &mut last);
+                    let op = self.random_op(&mut draw, key, &seen[key], &mut last);
                     begun += 1;
                     busy += 1;
                     let process = ProcessId(processes[client]);
                     let event = invocation(seq, process, &op);
                     let is_indeterminate = op.action != Action::Read && draw.below(1_000) < self.indeterminate;
-                    clients[client] = Some(Busy {
+                    clients[client] = Some(PendingOperation {
                         process,
                         key,
                         op,
@@ -157,7 +157,7 @@ impl Run {
                 }
                 Some(mut one) if one.ret.is_none() && !(one.is_indeterminate && draw.percent(50)) => {
                     let ret = store[one.key].invoke(&one.op);
-                    revision += i64::from(changes(&ret));
+                    revision += i64::from(is_mutation(&ret));
                     one.ret = Some((ret, revision));
                     clients[client] = Some(one);
                     continue;
@@ -191,7 +191,7 @@ impl Run {
         }
     }
 
-    fn op(&self, draw: &mut Draw, key: usize, seen: &Value, last: &mut i64) -> Op {
+    fn random_op(&self, draw: &mut Draw, key: usize, seen: &Value, last: &mut i64) -> Op {
         let name = format!("k{key}");
         *last += 1;
         match draw.below(20) {

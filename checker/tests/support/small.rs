@@ -7,7 +7,7 @@ use tribunal_checker::spec::Spec;
 
 /// Percentages, drawn for each history.
 #[derive(Clone, Copy, Debug)]
-pub struct Odds {
+pub struct HistoryOdds {
     /// Results of another object: an earlier state, or one with other operations.
     pub lies: u32,
     /// Operations that stay indeterminate.
@@ -16,7 +16,7 @@ pub struct Odds {
     pub erased: u32,
 }
 
-impl Odds {
+impl HistoryOdds {
     pub fn any(draw: &mut Draw) -> Self {
         Self {
             lies: [0, 10, 30][draw.below(3) as usize],
@@ -31,20 +31,20 @@ impl Odds {
 pub fn small<S: Spec>(
     draw: &mut Draw,
     operations_max: u64,
-    odds: Odds,
+    odds: HistoryOdds,
     op: impl FnMut(&mut Draw, usize) -> S::Op,
 ) -> Vec<Entry<S>> {
     let operations = 1 + draw.below(operations_max);
     let clients = 1 + draw.below(4);
-    small_of(draw, operations, clients, odds, op)
+    small_history_with_size(draw, operations, clients, odds, op)
 }
 
 /// Generates the given number of operations of the given number of clients on one object.
-pub fn small_of<S: Spec>(
+pub fn small_history_with_size<S: Spec>(
     draw: &mut Draw,
     operations: u64,
     clients: u64,
-    odds: Odds,
+    odds: HistoryOdds,
     mut op: impl FnMut(&mut Draw, usize) -> S::Op,
 ) -> Vec<Entry<S>> {
     let operations = operations as usize;

@@ -24,7 +24,7 @@ pub struct Run {
 
 /// Objects of all kinds; a run uses one of them.
 #[derive(Clone, Debug, Default)]
-struct World {
+struct ObjectStates {
     strings: BTreeMap<String, String>,
     numbers: BTreeMap<String, i64>,
     queue: VecDeque<i64>,
@@ -35,7 +35,7 @@ struct World {
 }
 
 /// An open operation of a client.
-struct Busy {
+struct PendingOperation {
     process: u32,
     function: &'static str,
     input: Value,
@@ -48,9 +48,9 @@ impl Run {
     /// Generates the events in order.
     pub fn events(&self, mut sink: impl FnMut(Event)) {
         let mut draw = Draw::new(self.seed);
-        let mut world = World::default();
+        let mut world = ObjectStates::default();
         let mut past = world.clone();
-        let mut clients: Vec<Option<Busy>> = (0..self.clients).map(|_| None).collect();
+        let mut clients: Vec<Option<PendingOperation>> = (0..self.clients).map(|_| None).collect();
         let mut processes: Vec<u32> = (0..self.clients as u32).collect();
         let mut late: Vec<(&'static str, Value)> = Vec::new();
         let mut begun = 0;
@@ -60,7 +60,7 @@ impl Run {
             let client = draw.below(self.clients as u64) as usize;
             if !late.is_empty() && draw.below(20) == 0 {
                 let (function, input) = late.swap_remove(draw.below(late.len() as u64) as usize);
-                world.act(self, &mut draw, function, &input);
+                world.apply_request(self, &mut draw, function, &input);
             }
             if draw.below(8) == 0 {
                 past = world.clone();
@@ -69,10 +69,10 @@ impl Run {
                 None if begun == self.operations => continue,
                 None => {
                     let process = processes[client];
-                    let (function, input) = world.ask(self, &mut draw, begun as i64 + 1, client);
+                    let (function, input) = world.random_request(self, &mut draw, begun as i64 + 1, client);
                     begun += 1;
                     busy += 1;
-                    clients[client] = Some(Busy {
+                    clients[client] = Some(PendingOperation {
                         process,
                         function,
                         input: input.clone(),
@@ -89,10 +89,10 @@ impl Run {
                     })
                 }
                 Some(mut one) if one.response.is_none() && !(one.is_indeterminate && draw.percent(50)) => {
-                    let response = world.act(self, &mut draw, one.function, &one.input);
+                    let response = world.apply_request(self, &mut draw, one.function, &one.input);
                     let lie = draw.below(1_000) < self.lies;
                     one.response = Some(match lie {
-                        true => past.clone().act(self, &mut draw, one.function, &one.input),
+                        true => past.clone().apply_request(self, &mut draw, one.function, &one.input),
                         false => response,
                     });
                     clients[client] = Some(one);
@@ -128,13 +128,13 @@ fn input<const N: usize>(fields: [(&'static str, Value); N]) -> Value {
     Value::map(fields)
 }
 
-fn part(function: &str, key: &str, value: Value) -> Value {
+fn transaction_step(function: &str, key: &str, value: Value) -> Value {
     Value::List(vec![function.into(), key.into(), value])
 }
 
-impl World {
+impl ObjectStates {
     /// Draws a request of a client.
-    fn ask(&self, run: &Run, draw: &mut Draw, made: i64, client: usize) -> (&'static str, Value) {
+    fn random_request(&self, run: &Run, draw: &mut Draw, made: i64, client: usize) -> (&'static str, Value) {
         let below = |draw: &mut Draw| draw.below(run.names.max(1)) as i64;
         let value = match run.names {
             0 => made,
@@ -157,8 +157,8 @@ impl World {
             }
             "multi-register" => {
                 let one = |draw: &mut Draw| match key(draw) {
-                    Value::Text(key) if draw.percent(50) => part("w", &key, made.into()),
-                    Value::Text(key) => part("r", &key, Value::Null),
+                    Value::Text(key) if draw.percent(50) => transaction_step("w", &key, made.into()),
+                    Value::Text(key) => transaction_step("r", &key, Value::Null),
                     _ => Value::Null,
                 };
                 let parts = (0..1 + draw.below(2)).map(|_| one(draw)).collect();
@@ -193,7 +193,13 @@ impl World {
     }
 
     /// Applies a request and returns the response; none if it was refused and had no effect.
-    fn act(&mut self, run: &Run, draw: &mut Draw, function: &str, input: &Value) -> Option<(Value, Option<i64>)> {
+    fn apply_request(
+        &mut self,
+        run: &Run,
+        draw: &mut Draw,
+        function: &str,
+        input: &Value,
+    ) -> Option<(Value, Option<i64>)> {
         let key = input.get("key").and_then(Value::as_text).unwrap_or_default().to_owned();
         let value = input.get("value").cloned().unwrap_or_default();
         let number = value.as_int().unwrap_or_default();
@@ -219,23 +225,23 @@ impl World {
                                     .insert(key.to_owned(), fields[2].as_int().unwrap_or_default());
                                 one
                             }
-                            _ => part("r", key, self.numbers.get(key).copied().into()),
+                            _ => transaction_step("r", key, self.numbers.get(key).copied().into()),
                         }
                     }
                     _ => one,
                 });
                 Value::List(done.collect())
             }
-            ("mutex", "acquire") if self.owner.is_none() => self.hold(Some((0, 1))),
-            ("mutex", "release") if self.owner.is_some() => self.hold(None),
+            ("mutex", "acquire") if self.owner.is_none() => self.set_lock_owner(Some((0, 1))),
+            ("mutex", "release") if self.owner.is_some() => self.set_lock_owner(None),
             ("reentrant-mutex", "acquire") => match self.owner {
-                None => self.hold(Some((number, 1))),
-                Some((owner, times)) if owner == number => self.hold(Some((owner, times + 1))),
+                None => self.set_lock_owner(Some((number, 1))),
+                Some((owner, times)) if owner == number => self.set_lock_owner(Some((owner, times + 1))),
                 Some(_) => return None,
             },
             ("reentrant-mutex", "release") => match self.owner {
                 Some((owner, times)) if owner == number => {
-                    self.hold(Some((owner, times - 1)).filter(|(_, times)| *times > 0))
+                    self.set_lock_owner(Some((owner, times - 1)).filter(|(_, times)| *times > 0))
                 }
                 _ => return None,
             },
@@ -261,19 +267,19 @@ impl World {
                 self.last += 1;
                 self.last.into()
             }
-            ("etcd-kv", _) => return Some(self.request(function, key, input, number)),
+            ("etcd-kv", _) => return Some(self.apply_etcd_request(function, key, input, number)),
             other => panic!("no world for {other:?}"),
         };
         Some((output, None))
     }
 
-    fn hold(&mut self, owner: Option<(i64, u32)>) -> Value {
+    fn set_lock_owner(&mut self, owner: Option<(i64, u32)>) -> Value {
         self.owner = owner;
         Value::Null
     }
 
     /// Applies a request to an etcd, whose first revision is 1.
-    fn request(&mut self, function: &str, key: String, input: &Value, number: i64) -> (Value, Option<i64>) {
+    fn apply_etcd_request(&mut self, function: &str, key: String, input: &Value, number: i64) -> (Value, Option<i64>) {
         let held: Value = self.numbers.get(&key).copied().into();
         let (output, changes) = match function {
             "read" => (held, false),

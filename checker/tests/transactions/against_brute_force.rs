@@ -22,7 +22,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Debug)]
-pub struct Small {
+pub struct SmallTxn {
     pub steps: Vec<Step>,
     pub began: u64,
     pub ended: u64,
@@ -31,14 +31,14 @@ pub struct Small {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Objects {
+pub enum ObjectKind {
     Lists,
     Registers,
 }
 
-fn apply(objects: Objects, state: &mut BTreeMap<char, Vec<u8>>, key: char, value: u8) {
+fn apply(objects: ObjectKind, state: &mut BTreeMap<char, Vec<u8>>, key: char, value: u8) {
     let held = state.entry(key).or_default();
-    if objects == Objects::Registers {
+    if objects == ObjectKind::Registers {
         held.clear();
     }
     held.push(value);
@@ -46,14 +46,14 @@ fn apply(objects: Objects, state: &mut BTreeMap<char, Vec<u8>>, key: char, value
 
 /// Generates transactions that are run sequentially, each at some moment between its begin and its end. If `is_stale`,
 /// each sees the keys as they were when some of the earlier ones had written them.
-fn generate(rng: &mut ChaCha8Rng, objects: Objects, is_stale: bool) -> Vec<Small> {
+fn generate(rng: &mut ChaCha8Rng, objects: ObjectKind, is_stale: bool) -> Vec<SmallTxn> {
     let count = rng.random_range(2..=5);
     let keys = &['x', 'y', 'z'][..rng.random_range(2..=3)];
     let mut state = BTreeMap::new();
     // For each transaction that took effect, the keys that it wrote, as it left them.
     let mut commits: Vec<BTreeMap<char, Vec<u8>>> = Vec::new();
     let mut value = 0;
-    let mut txns: Vec<Small> = Vec::new();
+    let mut txns: Vec<SmallTxn> = Vec::new();
     let mut busy: BTreeMap<u32, u64> = BTreeMap::new();
     for at in 0..count {
         let moment = 10 + 10 * at;
@@ -101,7 +101,7 @@ fn generate(rng: &mut ChaCha8Rng, objects: Objects, is_stale: bool) -> Vec<Small
             }
             commits.push(commit);
         }
-        txns.push(Small {
+        txns.push(SmallTxn {
             steps,
             began,
             ended,
@@ -113,7 +113,7 @@ fn generate(rng: &mut ChaCha8Rng, objects: Objects, is_stale: bool) -> Vec<Small
 }
 
 /// Changes one read to return a value that another read returned, a prefix of one, or one with a written value.
-fn spoil(rng: &mut ChaCha8Rng, objects: Objects, txns: &mut [Small]) {
+fn corrupt_one_read(rng: &mut ChaCha8Rng, objects: ObjectKind, txns: &mut [SmallTxn]) {
     let mut shown: BTreeSet<(char, Vec<u8>)> = BTreeSet::new();
     for txn in txns.iter() {
         for step in &txn.steps {
@@ -129,7 +129,7 @@ fn spoil(rng: &mut ChaCha8Rng, objects: Objects, txns: &mut [Small]) {
                     shown.insert((*key, vec![*value]));
                     let longer = shown
                         .iter()
-                        .filter(|(of, read)| of == key && !read.contains(value) && objects == Objects::Lists);
+                        .filter(|(of, read)| of == key && !read.contains(value) && objects == ObjectKind::Lists);
                     let longer: Vec<_> = longer
                         .map(|(_, read)| (*key, [&read[..], &[*value]].concat()))
                         .collect();
@@ -157,8 +157,8 @@ fn spoil(rng: &mut ChaCha8Rng, objects: Objects, txns: &mut [Small]) {
     }
 }
 
-fn written(txns: &[Small]) -> Vec<Txn> {
-    let of = |txn: &Small| {
+fn to_notation(txns: &[SmallTxn]) -> Vec<Txn> {
+    let of = |txn: &SmallTxn| {
         let steps: Vec<String> = txn
             .steps
             .iter()
@@ -182,7 +182,7 @@ fn written(txns: &[Small]) -> Vec<Txn> {
 }
 
 /// Runs the steps of one transaction. Returns whether its reads return what they returned.
-fn does(objects: Objects, txn: &Small, state: &mut BTreeMap<char, Vec<u8>>) -> bool {
+fn replay_transaction(objects: ObjectKind, txn: &SmallTxn, state: &mut BTreeMap<char, Vec<u8>>) -> bool {
     txn.steps.iter().all(|step| match step {
         Step::Write(key, value) => {
             apply(objects, state, *key, *value);
@@ -195,7 +195,7 @@ fn does(objects: Objects, txn: &Small, state: &mut BTreeMap<char, Vec<u8>>) -> b
 }
 
 /// Returns whether one transaction may come before the other under a model.
-fn may_precede(model: Consistency, one: &Small, other: &Small) -> bool {
+fn may_precede(model: Consistency, one: &SmallTxn, other: &SmallTxn) -> bool {
     let behind = other.ending == Ending::Ok && other.ended <= one.began;
     match model {
         Consistency::StrictSerializable | Consistency::StrongSnapshotIsolation => !behind,
@@ -207,11 +207,11 @@ fn may_precede(model: Consistency, one: &Small, other: &Small) -> bool {
 }
 
 /// Returns whether some order of the transactions that took effect explains everything.
-fn has_order(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
+fn has_order(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
     fn has_order(
-        objects: Objects,
+        objects: ObjectKind,
         model: Consistency,
-        txns: &[Small],
+        txns: &[SmallTxn],
         linearized: &mut Vec<usize>,
         state: &BTreeMap<char, Vec<u8>>,
     ) -> bool {
@@ -226,7 +226,7 @@ fn has_order(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
                 .filter(|other| **other != at)
                 .all(|other| may_precede(model, &txns[at], &txns[*other]));
             let mut state = state.clone();
-            if !is_allowed || !does(objects, &txns[at], &mut state) {
+            if !is_allowed || !replay_transaction(objects, &txns[at], &mut state) {
                 return false;
             }
             linearized.push(at);
@@ -239,9 +239,9 @@ fn has_order(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
 }
 
 /// Returns whether some order of snapshots and commits explains everything, where the first committer of a key wins.
-fn has_snapshots(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
+fn has_valid_snapshot_order(objects: ObjectKind, model: Consistency, txns: &[SmallTxn]) -> bool {
     #[derive(Clone, Default)]
-    struct At {
+    struct SearchState {
         state: BTreeMap<char, Vec<u8>>,
         /// The commit that last wrote each key.
         written: BTreeMap<char, usize>,
@@ -249,7 +249,7 @@ fn has_snapshots(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
         open: BTreeMap<usize, (BTreeMap<char, Vec<u8>>, usize)>,
         done: BTreeSet<usize>,
     }
-    fn go(objects: Objects, model: Consistency, txns: &[Small], at: &At) -> bool {
+    fn search_from(objects: ObjectKind, model: Consistency, txns: &[SmallTxn], at: &SearchState) -> bool {
         let is_new = |index: &usize| {
             txns[*index].ending != Ending::Fail && !at.done.contains(index) && !at.open.contains_key(index)
         };
@@ -266,12 +266,12 @@ fn has_snapshots(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
                     && !may_precede(model, &txns[index], &txns[other])
             });
             let mut own = at.state.clone();
-            if must_wait || !does(objects, &txns[index], &mut own) {
+            if must_wait || !replay_transaction(objects, &txns[index], &mut own) {
                 continue;
             }
             let mut next = at.clone();
             next.open.insert(index, (own, at.commits));
-            if go(objects, model, txns, &next) {
+            if search_from(objects, model, txns, &next) {
                 return true;
             }
         }
@@ -301,35 +301,35 @@ fn has_snapshots(objects: Objects, model: Consistency, txns: &[Small]) -> bool {
                 next.written.insert(key, next.commits);
             }
             next.done.insert(index);
-            if go(objects, model, txns, &next) {
+            if search_from(objects, model, txns, &next) {
                 return true;
             }
         }
         false
     }
-    go(objects, model, txns, &At::default())
+    search_from(objects, model, txns, &SearchState::default())
 }
 
-fn letters(txns: &[Small], objects: Objects) -> Vec<Txn> {
+fn letters(txns: &[SmallTxn], objects: ObjectKind) -> Vec<Txn> {
     let letter = match objects {
-        Objects::Lists => "a",
-        Objects::Registers => "w",
+        ObjectKind::Lists => "a",
+        ObjectKind::Registers => "w",
     };
-    let mut txns = written(txns);
+    let mut txns = to_notation(txns);
     for txn in &mut txns {
         txn.steps = txn.steps.replace('W', letter);
     }
     txns
 }
 
-fn histories(objects: Objects, count: u64) -> impl Iterator<Item = Vec<Small>> {
+fn histories(objects: ObjectKind, count: u64) -> impl Iterator<Item = Vec<SmallTxn>> {
     (0..count).filter_map(move |seed| {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut txns = generate(&mut rng, objects, seed % 2 == 1);
         for _ in 0..seed % 3 {
-            spoil(&mut rng, objects, &mut txns);
+            corrupt_one_read(&mut rng, objects, &mut txns);
         }
-        let writes = |txn: &Small| txn.steps.iter().any(|step| matches!(step, Step::Write(..)));
+        let writes = |txn: &SmallTxn| txn.steps.iter().any(|step| matches!(step, Step::Write(..)));
         txns.iter().any(writes).then_some(txns)
     })
 }
@@ -344,7 +344,7 @@ fn histories_max(small: u64) -> u64 {
 }
 
 /// Returns whether a history satisfies a model, by its definition.
-fn satisfies(objects: Objects, model: ConsistencyModel, txns: &[Small]) -> bool {
+fn satisfies(objects: ObjectKind, model: ConsistencyModel, txns: &[SmallTxn]) -> bool {
     match model.nearest() {
         Consistency::ReadUncommitted | Consistency::ReadCommitted => weak_definitions::satisfies(objects, model, txns),
         Consistency::SerializableLinearizablePerKey => {
@@ -358,15 +358,15 @@ fn satisfies(objects: Objects, model: ConsistencyModel, txns: &[Small]) -> bool 
             has_order(objects, Consistency::Serializable, txns) && "xyz".chars().all(is_linearizable)
         }
         model if model.implies(Consistency::Serializable) => has_order(objects, model, txns),
-        model => has_snapshots(objects, model, txns),
+        model => has_valid_snapshot_order(objects, model, txns),
     }
 }
 
 /// Compares the verdicts with the definitions, for each model of transactions that `is_tested`.
-fn compare(objects: Objects, is_tested: fn(Consistency) -> bool) {
+fn compare_with_definitions(objects: ObjectKind, is_tested: fn(Consistency) -> bool) {
     let specification = match objects {
-        Objects::Lists => "list-append",
-        Objects::Registers => "rw-register",
+        ObjectKind::Lists => "list-append",
+        ObjectKind::Registers => "rw-register",
     };
     let models = ConsistencyModel::all().filter(|model| model.nearest().is_of_transactions());
     for model in models.filter(|model| is_tested(model.nearest())) {
@@ -409,31 +409,31 @@ fn is_weak(model: Consistency) -> bool {
 }
 
 #[test]
-fn over_lists_serializability_is_that_of_trying_every_order() {
-    compare(Objects::Lists, is_serial);
+fn list_serializability_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Lists, is_serial);
 }
 
 #[test]
-fn over_lists_snapshot_isolation_is_that_of_trying_every_snapshot() {
-    compare(Objects::Lists, has_snapshot);
+fn list_snapshot_isolation_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Lists, has_snapshot);
 }
 
 #[test]
-fn over_lists_weak_isolation_is_that_of_trying_every_commit_order() {
-    compare(Objects::Lists, is_weak);
+fn list_weak_isolation_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Lists, is_weak);
 }
 
 #[test]
-fn over_registers_serializability_is_that_of_trying_every_order() {
-    compare(Objects::Registers, is_serial);
+fn register_serializability_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Registers, is_serial);
 }
 
 #[test]
-fn over_registers_snapshot_isolation_is_that_of_trying_every_snapshot() {
-    compare(Objects::Registers, has_snapshot);
+fn register_snapshot_isolation_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Registers, has_snapshot);
 }
 
 #[test]
-fn over_registers_weak_isolation_is_that_of_trying_every_commit_order() {
-    compare(Objects::Registers, is_weak);
+fn register_weak_isolation_matches_brute_force() {
+    compare_with_definitions(ObjectKind::Registers, is_weak);
 }

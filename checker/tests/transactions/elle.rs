@@ -5,7 +5,7 @@ use tribunal_history::import::read_any;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Outcome};
 
-fn imported(name: &str, rows: &str) -> Vec<tribunal_history::Event> {
+fn import_rows(name: &str, rows: &str) -> Vec<tribunal_history::Event> {
     let path = std::env::temp_dir().join(format!("tribunal-elle-{}-{name}.edn", std::process::id()));
     std::fs::write(&path, rows).expect("a temporary file");
     let imported = read_any(&path);
@@ -13,53 +13,53 @@ fn imported(name: &str, rows: &str) -> Vec<tribunal_history::Event> {
     imported.expect("rows of transactions").events
 }
 
-fn checked(name: &str, rows: &str, consistency: Consistency) -> HistoryVerdict {
+fn check_rows(name: &str, rows: &str, consistency: Consistency) -> HistoryVerdict {
     let options = Options {
         consistency: Some(consistency),
         ..Options::default()
     };
-    check("list-append", &imported(name, rows), &options).expect("transactions over lists")
+    check("list-append", &import_rows(name, rows), &options).expect("transactions over lists")
 }
 
 #[test]
-fn rows_without_processes_are_checked_by_what_they_read() {
+fn checks_rows_without_processes() {
     // The first one saw a write of the second to y, and the second wrote to x after the first.
     let rows = "{:type :ok, :value [[:append :x 1] [:r :y [1]]]}
         {:type :ok, :value [[:append :x 2] [:append :y 1]]}
         {:type :ok, :value [[:r :x [1 2]]]}";
-    let verdict = checked("serializable", rows, Consistency::Serializable);
+    let verdict = check_rows("serializable", rows, Consistency::Serializable);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     assert_eq!(verdict.findings[0].class, AnomalyClass::G1c, "{}", verdict.detail);
 }
 
 #[test]
-fn no_order_in_real_time_is_claimed_that_was_not_given() {
+fn assumes_no_real_time_order_without_times() {
     // The second one did not see the first, which ended before it. But the second may have begun before that.
     let rows = "{:type :ok, :value [[:append :x 1]]}
         {:type :ok, :value [[:r :x nil]]}";
-    let verdict = checked("alone", rows, Consistency::StrictSerializable);
+    let verdict = check_rows("alone", rows, Consistency::StrictSerializable);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
     // The transactions of one process are sequential, so here their order is known.
     let rows = "{:process 0, :type :ok, :value [[:append :x 1]]}
         {:process 0, :type :ok, :value [[:r :x nil]]}";
-    let verdict = checked("in-turn", rows, Consistency::StrictSerializable);
+    let verdict = check_rows("in-turn", rows, Consistency::StrictSerializable);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     // This one began before the other process had ended.
     let rows = "{:process 0, :type :ok, :value [[:append :x 1]]}
         {:process 1, :type :ok, :value [[:r :x nil]]}";
-    let verdict = checked("at-once", rows, Consistency::StrictSerializable);
+    let verdict = check_rows("at-once", rows, Consistency::StrictSerializable);
     assert_eq!(verdict.outcome, Outcome::Pass, "{}", verdict.detail);
 }
 
 #[test]
-fn what_failed_or_is_indeterminate_stays_so() {
+fn import_keeps_failed_and_indeterminate_outcomes() {
     let rows = "[{:type :fail, :value [[:append :x 1]]} {:type :info, :value [[:append :x 2]]}
         {:type :ok, :f :txn, :value [[:r :x [2]]]}]";
-    let events = imported("endings", rows);
+    let events = import_rows("endings", rows);
     let operations = pair(&events).expect("pairs");
     assert_eq!(operations.len(), 3);
     assert!(operations.iter().all(|operation| operation.function == "txn"));
-    let verdict = checked("endings-checked", rows, Consistency::StrictSerializable);
+    let verdict = check_rows("endings-checked", rows, Consistency::StrictSerializable);
     assert_eq!(
         (verdict.outcome, verdict.indeterminate, verdict.failed),
         (Outcome::Pass, 1, 1)

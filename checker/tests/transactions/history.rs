@@ -31,20 +31,20 @@ fn of(process: u32, began: u64, ended: u64, text: &str) -> Txn {
 }
 
 /// Builds concurrent transactions, each by its own client.
-pub fn at_once(strings: &[&str]) -> Vec<Txn> {
+pub fn concurrent_txns(strings: &[&str]) -> Vec<Txn> {
     let count = strings.len() as u64;
     let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, at, count + at, text)).collect()
 }
 
 /// Builds sequential transactions, each by its own client.
-pub fn in_turn(strings: &[&str]) -> Vec<Txn> {
+pub fn sequential_txns(strings: &[&str]) -> Vec<Txn> {
     let all = (0..).zip(strings);
     all.map(|(at, text)| of(at as u32, 2 * at, 2 * at + 1, text)).collect()
 }
 
-/// Like [`at_once`], but each group of transactions is run sequentially by one client.
-pub fn by_clients(clients: &[&[&str]]) -> Vec<Txn> {
+/// Like [`concurrent_txns`], but each group of transactions is run sequentially by one client.
+pub fn txns_by_client(clients: &[&[&str]]) -> Vec<Txn> {
     let mut txns = Vec::new();
     let count = clients.len() as u64;
     for (process, strings) in (0..).zip(clients) {
@@ -120,7 +120,7 @@ fn parse(step: &str, is_list: bool, answered: bool) -> Value {
 }
 
 /// Returns the verdict under a model.
-pub fn checked(txns: &[Txn], model: Consistency) -> HistoryVerdict {
+pub fn check_transactions(txns: &[Txn], model: Consistency) -> HistoryVerdict {
     let writes = txns
         .iter()
         .any(|txn| txn.steps.split(' ').any(|step| step.starts_with('w')));

@@ -4,7 +4,7 @@ use tribunal_checker::{Consistency, ConsistencyModel, Options, check_under};
 use tribunal_history::phantom::{Phantom, RANGE_READ};
 use tribunal_history::{Event, Outcome, Value};
 
-use super::history::{at_once, events};
+use super::history::{concurrent_txns, events};
 
 /// Builds concurrent transactions as a run records them. With `has_ranges`, every read is part of a range.
 fn history(transactions: &[&str], has_ranges: bool) -> Vec<Event> {
@@ -25,7 +25,7 @@ fn history(transactions: &[&str], has_ranges: bool) -> Vec<Event> {
         Value::List(steps.collect())
     };
 
-    let mut events = events(&at_once(transactions));
+    let mut events = events(&concurrent_txns(transactions));
     for event in &mut events {
         match event {
             Event::Invoke(invocation) => invocation.input = plain_steps(&invocation.input, has_ranges),

@@ -8,11 +8,11 @@ use tribunal_checker::generate::Draw;
 use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict, Options, check_under};
 use tribunal_history::{AnomalyClass, Ending, Outcome};
 
-use super::history::{Txn, at_once, checked, events};
+use super::history::{Txn, check_transactions, concurrent_txns, events};
 
 /// A transaction that reads and then writes. Its number in the order of execution is the value that it writes.
 #[derive(Clone, Debug)]
-struct Executed {
+struct ExecutedTxn {
     session: u32,
     /// The key, and the writer of the value unless it is the initial one.
     reads: Vec<(char, Option<usize>)>,
@@ -20,8 +20,8 @@ struct Executed {
 }
 
 /// Runs transactions one at a time. With a probability of `stale` percent, a read misses the last write of its key.
-fn execute(draw: &mut Draw, count: usize, sessions: u64, keys: u64, stale: u64) -> Vec<Executed> {
-    let mut txns: Vec<Executed> = Vec::new();
+fn execute(draw: &mut Draw, count: usize, sessions: u64, keys: u64, stale: u64) -> Vec<ExecutedTxn> {
+    let mut txns: Vec<ExecutedTxn> = Vec::new();
     for _ in 0..count {
         let mut some_keys = || {
             let keys = (0..draw.below(4)).map(|_| char::from_u32(0x4e00 + draw.below(keys) as u32).unwrap());
@@ -36,12 +36,12 @@ fn execute(draw: &mut Draw, count: usize, sessions: u64, keys: u64, stale: u64) 
         });
         let reads = reads.collect();
         let session = draw.below(sessions) as u32;
-        txns.push(Executed { session, reads, writes });
+        txns.push(ExecutedTxn { session, reads, writes });
     }
     txns
 }
 
-fn verdict(txns: &[Executed], model: ConsistencyModel, options: &Options) -> HistoryVerdict {
+fn verdict(txns: &[ExecutedTxn], model: ConsistencyModel, options: &Options) -> HistoryVerdict {
     let by_session = txns.iter().enumerate().sorted_by_key(|(_, txn)| txn.session);
     let recorded = (0..).zip(by_session).map(|(at, (number, txn))| {
         let value = |writer: Option<usize>| writer.map_or(String::new(), |writer| writer.to_string());
@@ -63,7 +63,7 @@ fn verdict(txns: &[Executed], model: ConsistencyModel, options: &Options) -> His
 }
 
 /// Decides causal consistency with the whole causal past of each transaction, and an edge for every visible write.
-fn is_causal(txns: &[Executed]) -> bool {
+fn is_causal(txns: &[ExecutedTxn]) -> bool {
     let mut pasts = Vec::<BTreeSet<usize>>::new();
     let mut edges = Vec::new();
     for (reader, txn) in txns.iter().enumerate() {
@@ -91,7 +91,7 @@ fn is_causal(txns: &[Executed]) -> bool {
 }
 
 #[test]
-fn causal_consistency_is_that_of_whole_causal_pasts() {
+fn causal_check_matches_naive_definition() {
     let mut draw = Draw::new(1);
     let mut outcomes = [0, 0];
     for round in 0..crate::support::cases(1_200u64) {
@@ -160,7 +160,7 @@ fn a_serial_history_passes_and_a_planted_anomaly_is_isolated() {
 
 /// A refutation of a history that has an order would be a false alarm, and no replay guards against that.
 #[test]
-fn a_serial_history_passes_whatever_its_sessions_claim() {
+fn serial_history_passes_regardless_of_session_order() {
     let mut draw = Draw::new(2);
     for round in 0..crate::support::cases(200u64) {
         let shuffled = shuffle(&execute(&mut draw, 60, 4, 3 + round % 12, 0), &mut draw);
@@ -177,7 +177,7 @@ fn a_serial_history_passes_whatever_its_sessions_claim() {
 }
 
 /// Lists the same transactions in a random order.
-fn shuffle(txns: &[Executed], draw: &mut Draw) -> Vec<Executed> {
+fn shuffle(txns: &[ExecutedTxn], draw: &mut Draw) -> Vec<ExecutedTxn> {
     let order = (0..txns.len())
         .sorted_by_cached_key(|_| draw.below(1 << 30))
         .collect_vec();
@@ -190,7 +190,7 @@ fn shuffle(txns: &[Executed], draw: &mut Draw) -> Vec<Executed> {
 }
 
 #[test]
-fn the_limit_that_ends_a_search_is_the_one_that_is_named() {
+fn reports_limit_that_ended_search() {
     let txns = execute(&mut Draw::new(3), 300, 20, 20, 0);
     let default = Options::default;
     for (options, flag) in [
@@ -225,12 +225,12 @@ fn the_limit_that_ends_a_search_is_the_one_that_is_named() {
 /// Each of the two transactions that append to z begins before the other commits, which only a chain of three
 /// dependencies shows.
 #[test]
-fn appends_that_no_read_shows_may_not_overlap_under_snapshot_isolation() {
+fn unread_appends_must_not_overlap_under_snapshot_isolation() {
     for (other, expected) in [("az=2", Outcome::Fail), ("at=2", Outcome::Pass)] {
         let second = format!("rr= aq=1 {other}");
-        let txns = at_once(&["rp= as=1 az=1", "ap=1", "rp=1 rq=", &second, "ar=1", "rr=1 rs="]);
+        let txns = concurrent_txns(&["rp= as=1 az=1", "ap=1", "rp=1 rq=", &second, "ar=1", "rr=1 rs="]);
         assert_eq!(
-            checked(&txns, Consistency::SnapshotIsolation).outcome,
+            check_transactions(&txns, Consistency::SnapshotIsolation).outcome,
             expected,
             "{other}"
         );

@@ -17,7 +17,7 @@ const MODELS: [ConsistencyModel; 4] = [
 ];
 
 /// Checks transactions, each with its client.
-fn checked(steps: &[(u32, &str)], model: ConsistencyModel) -> HistoryVerdict {
+fn check_transactions(steps: &[(u32, &str)], model: ConsistencyModel) -> HistoryVerdict {
     let txn = |(at, (process, steps)): (u64, &(u32, &str))| Txn {
         process: *process,
         began: 2 * at,
@@ -81,7 +81,7 @@ fn each_model_forbids_its_anomalies_and_no_others() {
     ];
     for (name, steps, expected) in cases {
         for (model, expected) in MODELS.into_iter().zip(expected.chars()) {
-            let verdict = checked(steps, model);
+            let verdict = check_transactions(steps, model);
             let expected = if expected == 'P' { Outcome::Pass } else { Outcome::Fail };
             assert_eq!(
                 (verdict.outcome, verdict.model()),
@@ -91,7 +91,7 @@ fn each_model_forbids_its_anomalies_and_no_others() {
             assert!(verdict.findings.iter().all(|finding| finding.property == model.name()));
         }
     }
-    let sentence = &checked(cases[13].1, ConsistencyModel::ReadAtomic).findings[0].sentence;
+    let sentence = &check_transactions(cases[13].1, ConsistencyModel::ReadAtomic).findings[0].sentence;
     let (first, rest) = sentence
         .split_once("visible to it. ")
         .expect("the missed write comes first");
@@ -99,14 +99,14 @@ fn each_model_forbids_its_anomalies_and_no_others() {
         first.contains("read y as [] and missed the append of 2") && !rest.contains("serial"),
         "{sentence}"
     );
-    let sentence = &checked(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
+    let sentence = &check_transactions(cases[6].1, ConsistencyModel::Causal).findings[0].sentence;
     assert!(
         sentence.contains("read x as 1 from T") && sentence.contains("which also wrote x"),
         "{sentence}"
     );
 }
 
-fn generated(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {
+fn generate_history(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {
     list_transactions(&Shape {
         operations,
         clients: 8,
@@ -117,9 +117,9 @@ fn generated(operations: usize, wrong: Wrong) -> Vec<tribunal_history::Event> {
 }
 
 #[test]
-fn a_history_gets_the_same_verdict_event_by_event() {
+fn streaming_check_gives_same_verdict() {
     for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
-        let events = generated(1_000, wrong);
+        let events = generate_history(1_000, wrong);
         let options = Options::default();
         for model in [None, Some(ConsistencyModel::Causal)] {
             let mut long = LongHistory::new("list-append", model).unwrap();
@@ -153,7 +153,7 @@ fn errors_in_a_long_history_are_injected_into_windows() {
         steps: 16_000,
         ..Options::default()
     };
-    let found = sensitivity("list-append", &generated(4_000, Wrong::Nothing), 20, &options)
+    let found = sensitivity("list-append", &generate_history(4_000, Wrong::Nothing), 20, &options)
         .unwrap()
         .unwrap();
     assert!(
@@ -167,7 +167,7 @@ fn a_long_multi_register_with_different_values_needs_no_search() {
     for (last, outcome) in [(300, Outcome::Pass), (299, Outcome::Fail)] {
         let mut texts = (1..=300).map(|value| format!("wx={value} wy={value}")).collect_vec();
         texts.push(format!("rx=300 ry={last}"));
-        let events = events(&super::history::in_turn(
+        let events = events(&super::history::sequential_txns(
             &texts.iter().map(String::as_str).collect_vec(),
         ));
         let verdict = check("multi-register", &events, &Options::default()).unwrap();
@@ -183,7 +183,7 @@ fn a_very_long_multi_register_is_refuted_whatever_its_initial_values_were() {
         let mut texts = vec!["rx=7 ry=".to_owned()];
         texts.extend((1..=1_100).map(|value| format!("wx={value} wy={value}")));
         texts.push(format!("rx=1100 ry={last}"));
-        let txns = super::history::in_turn(&texts.iter().map(String::as_str).collect_vec());
+        let txns = super::history::sequential_txns(&texts.iter().map(String::as_str).collect_vec());
         let verdict = check("multi-register", &events(&txns), &Options::default()).unwrap();
         assert_eq!(verdict.outcome, outcome, "{}", verdict.detail);
         assert_eq!(verdict.engine == "dependencies", outcome == Outcome::Fail);

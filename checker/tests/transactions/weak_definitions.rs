@@ -4,22 +4,22 @@ use itertools::Itertools;
 use tribunal_checker::{Consistency, ConsistencyModel};
 use tribunal_history::Ending;
 
-use super::against_brute_force::{Objects, Small, Step};
+use super::against_brute_force::{ObjectKind, SmallTxn, Step};
 
 /// Returns whether some order of the successful transactions and some of the indeterminate ones satisfies a model.
-pub fn satisfies(objects: Objects, model: ConsistencyModel, txns: &[Small]) -> bool {
+pub fn satisfies(objects: ObjectKind, model: ConsistencyModel, txns: &[SmallTxn]) -> bool {
     let with = |ending| txns.iter().filter(move |txn| txn.ending == ending);
     with(Ending::Info).powerset().any(|happened| {
         let committed = with(Ending::Ok).chain(happened).collect_vec();
         let mut orders = committed.iter().copied().permutations(committed.len());
         orders.any(|order| match model {
             ConsistencyModel::Basic(Consistency::ReadUncommitted) => has_no_dirty_writes(objects, txns, &order),
-            _ => reads_in(objects, &order).is_some_and(|reads| respects_visibility(model, &order, &reads)),
+            _ => external_reads(objects, &order).is_some_and(|reads| respects_visibility(model, &order, &reads)),
         })
     })
 }
 
-fn writes(steps: &[Step], key: char) -> Vec<u8> {
+fn values_written(steps: &[Step], key: char) -> Vec<u8> {
     let written = |step: &Step| match *step {
         Step::Write(of, value) if of == key => Some(value),
         _ => None,
@@ -28,7 +28,7 @@ fn writes(steps: &[Step], key: char) -> Vec<u8> {
 }
 
 /// Returns the reads of a transaction that succeeded: the index of the step, the key, and the result.
-fn reads(txn: &Small) -> impl Iterator<Item = (usize, char, &[u8])> {
+fn reads(txn: &SmallTxn) -> impl Iterator<Item = (usize, char, &[u8])> {
     txn.steps.iter().enumerate().filter_map(|(at, step)| match step {
         Step::Read(key, result) if txn.ending == Ending::Ok => Some((at, *key, &result[..])),
         _ => None,
@@ -36,11 +36,11 @@ fn reads(txn: &Small) -> impl Iterator<Item = (usize, char, &[u8])> {
 }
 
 /// Read uncommitted: every value was written, and where the reads agree on the order of a list, it is that of commits.
-fn has_no_dirty_writes(objects: Objects, txns: &[Small], order: &[&Small]) -> bool {
+fn has_no_dirty_writes(objects: ObjectKind, txns: &[SmallTxn], order: &[&SmallTxn]) -> bool {
     "xyz".chars().all(|key| {
         let results = txns.iter().flat_map(reads).filter(|(_, of, _)| *of == key);
         let results = results.map(|(.., result)| result).collect_vec();
-        let wrote = |txn: &Small, value: &u8| writes(&txn.steps, key).contains(value);
+        let wrote = |txn: &SmallTxn, value: &u8| values_written(&txn.steps, key).contains(value);
         let is_written = |value: &u8| {
             let mut failed = txns.iter().filter(|txn| txn.ending == Ending::Fail);
             failed.any(|txn| wrote(txn, value)) || order.iter().any(|txn| wrote(txn, value))
@@ -50,9 +50,9 @@ fn has_no_dirty_writes(objects: Objects, txns: &[Small], order: &[&Small]) -> bo
             .copied()
             .max_by_key(|result| result.len())
             .unwrap_or_default();
-        let has_order = objects == Objects::Lists && results.iter().all(|result| longest.starts_with(result));
+        let has_order = objects == ObjectKind::Lists && results.iter().all(|result| longest.starts_with(result));
         let rank = |value: &u8| order.iter().position(|txn| wrote(txn, value));
-        let unseen = order.iter().flat_map(|txn| writes(&txn.steps, key));
+        let unseen = order.iter().flat_map(|txn| values_written(&txn.steps, key));
         let unseen = unseen.filter(|value| !longest.contains(value)).collect_vec();
         results
             .iter()
@@ -71,12 +71,12 @@ struct ExternalRead {
 
 /// Read committed: each read returns a state that earlier transactions left, with the transaction's own writes on top.
 /// Returns the reads, or `None` if one of them does not.
-fn reads_in(objects: Objects, order: &[&Small]) -> Option<Vec<ExternalRead>> {
+fn external_reads(objects: ObjectKind, order: &[&SmallTxn]) -> Option<Vec<ExternalRead>> {
     let mut external = Vec::new();
     for (reader, txn) in order.iter().enumerate() {
         for (at, key, result) in reads(txn) {
-            let own = writes(&txn.steps[..at], key);
-            let written = |writer: &usize| writes(&order[*writer].steps, key);
+            let own = values_written(&txn.steps[..at], key);
+            let written = |writer: &usize| values_written(&order[*writer].steps, key);
             let earlier = (0..reader).filter(|writer| !written(writer).is_empty()).collect_vec();
             // A transaction writes on top of the newest state, but it may read any earlier one.
             let oldest = if own.is_empty() { 0 } else { earlier.len() };
@@ -87,14 +87,14 @@ fn reads_in(objects: Objects, order: &[&Small]) -> Option<Vec<ExternalRead>> {
                     .chain(own.clone())
                     .collect_vec();
                 match objects {
-                    Objects::Lists => state == result,
-                    Objects::Registers => state.last() == result.last(),
+                    ObjectKind::Lists => state == result,
+                    ObjectKind::Registers => state.last() == result.last(),
                 }
             })?;
             let writers = match objects {
-                Objects::Lists => earlier[..count].to_vec(),
-                Objects::Registers if own.is_empty() => earlier[count.saturating_sub(1)..count].to_vec(),
-                Objects::Registers => continue,
+                ObjectKind::Lists => earlier[..count].to_vec(),
+                ObjectKind::Registers if own.is_empty() => earlier[count.saturating_sub(1)..count].to_vec(),
+                ObjectKind::Registers => continue,
             };
             external.push(ExternalRead { reader, key, writers });
         }
@@ -103,7 +103,7 @@ fn reads_in(objects: Objects, order: &[&Small]) -> Option<Vec<ExternalRead>> {
 }
 
 /// Whatever is visible to a transaction commits before it, and no read returns an older state than a visible one left.
-fn respects_visibility(model: ConsistencyModel, order: &[&Small], reads: &[ExternalRead]) -> bool {
+fn respects_visibility(model: ConsistencyModel, order: &[&SmallTxn], reads: &[ExternalRead]) -> bool {
     if model.basic().is_some() {
         return true;
     }
@@ -125,7 +125,7 @@ fn respects_visibility(model: ConsistencyModel, order: &[&Small], reads: &[Exter
     }
     visible.iter().all(|&(writer, reader)| {
         let concerns =
-            |read: &&ExternalRead| read.reader == reader && !writes(&order[writer].steps, read.key).is_empty();
+            |read: &&ExternalRead| read.reader == reader && !values_written(&order[writer].steps, read.key).is_empty();
         writer < reader
             && reads
                 .iter()

@@ -1,7 +1,7 @@
 //! Keys that are deleted are followed by the store's revisions: *holds* is never wrong, and keys are rarely given up.
 
-use crate::numbered::{Numbered, NumberedOp, Run, completion, invocation};
-use crate::small::{Odds, rounds, small};
+use crate::numbered::{RevisionedOp, RevisionedRegister, Run, completion, invocation};
+use crate::small::{HistoryOdds, rounds, small};
 use tribunal_checker::generate::Draw;
 use tribunal_checker::linearizability::{Entry, brute};
 use tribunal_checker::online::{Follow, Followed, Violation, Zones};
@@ -10,7 +10,7 @@ use tribunal_checker::spec::register::{Action, Op, Ret};
 use tribunal_history::{Event, ProcessId, Value};
 
 /// Draws a request on one key. Values may repeat, and the key is often absent.
-fn op(draw: &mut Draw, made: usize, repeats: u32) -> NumberedOp {
+fn random_op(draw: &mut Draw, made: usize, repeats: u32) -> RevisionedOp {
     let last = made as i64 + 1;
     let known = |draw: &mut Draw| -> Value {
         let value = last - draw.below(4) as i64;
@@ -26,15 +26,15 @@ fn op(draw: &mut Draw, made: usize, repeats: u32) -> NumberedOp {
             action: Action::Delete,
         },
     };
-    NumberedOp {
+    RevisionedOp {
         op,
         others: draw.below(3) as i64,
     }
 }
 
 /// Generates a small history, as events with revisions and as entries for brute force.
-fn history(draw: &mut Draw, odds: Odds, repeats: u32) -> (Vec<Event>, Vec<Entry<Register>>) {
-    let numbered = small::<Numbered>(draw, 7, odds, |draw, made| op(draw, made, repeats));
+fn generate_history(draw: &mut Draw, odds: HistoryOdds, repeats: u32) -> (Vec<Event>, Vec<Entry<Register>>) {
+    let numbered = small::<RevisionedRegister>(draw, 7, odds, |draw, made| random_op(draw, made, repeats));
     let mut moments: Vec<(u64, Event)> = Vec::new();
     let mut entries = Vec::new();
     for (index, entry) in numbered.into_iter().enumerate() {
@@ -76,7 +76,7 @@ fn history(draw: &mut Draw, odds: Odds, repeats: u32) -> (Vec<Event>, Vec<Entry<
     (events, entries)
 }
 
-fn followed(events: &[Event]) -> (Option<Violation>, Followed) {
+fn check_online(events: &[Event]) -> (Option<Violation>, Followed) {
     let mut zones = Zones::<Register>::default();
     for event in events {
         if let Some(violation) = zones.event(event).expect("a history of registers") {
@@ -87,7 +87,7 @@ fn followed(events: &[Event]) -> (Option<Violation>, Followed) {
 }
 
 #[test]
-fn following_deletes_agrees_with_trying_every_order() {
+fn online_check_with_deletes_matches_brute_force() {
     let mut held = 0u64;
     let mut violated = 0u64;
     let mut given_up = 0u64;
@@ -95,15 +95,15 @@ fn following_deletes_agrees_with_trying_every_order() {
     let mut missed = 0u64;
     for round in 0..5 * rounds() {
         let mut draw = Draw::new(round);
-        let odds = Odds {
+        let odds = HistoryOdds {
             erased: 0,
-            ..Odds::any(&mut draw)
+            ..HistoryOdds::any(&mut draw)
         };
         let repeats = [0, 0, 30][draw.below(3) as usize];
-        let (events, entries) = history(&mut draw, odds, repeats);
+        let (events, entries) = generate_history(&mut draw, odds, repeats);
         let is_legal = brute::try_every_order(&entries);
         truthful += u64::from(odds.lies == 0);
-        match followed(&events) {
+        match check_online(&events) {
             (Some(violation), _) => {
                 violated += 1;
                 assert!(!is_legal, "round {round}: {violation:?} is none: {events:#?}");
@@ -132,7 +132,7 @@ fn following_deletes_agrees_with_trying_every_order() {
 }
 
 #[test]
-fn runs_that_delete_are_followed_to_their_end() {
+fn online_check_finishes_runs_with_deletes() {
     let mut given_up = 0;
     for seed in 0..20 {
         let run = Run {
@@ -155,7 +155,7 @@ fn runs_that_delete_are_followed_to_their_end() {
 }
 
 #[test]
-fn a_long_run_that_deletes_is_followed_in_little_memory() {
+fn long_run_with_deletes_uses_little_memory() {
     let run = Run {
         operations: if cfg!(debug_assertions) { 50_000 } else { 500_000 },
         clients: 20,
@@ -180,7 +180,7 @@ fn a_long_run_that_deletes_is_followed_in_little_memory() {
 }
 
 #[test]
-fn deletes_without_revisions_are_left_to_others() {
+fn online_check_gives_up_on_deletes_without_revisions() {
     let run = Run {
         operations: 100,
         clients: 3,
@@ -201,7 +201,7 @@ fn deletes_without_revisions_are_left_to_others() {
 /// An operation that never ends is indeterminate at the end of the history, and the operations that waited for it are
 /// settled.
 #[test]
-fn what_stays_open_is_indeterminate_at_the_end() {
+fn open_operations_are_indeterminate_at_end() {
     let delete = Op {
         key: "k".into(),
         action: Action::Delete,
@@ -219,11 +219,11 @@ fn what_stays_open_is_indeterminate_at_the_end() {
         invocation(5, one, &read),
         completion(6, one, Some((&value(Value::Null), 3))),
     ];
-    let (violation, seen) = followed(&events);
+    let (violation, seen) = check_online(&events);
     assert_eq!((violation, seen.given_up), (None, 0));
     // Only another write can have restored the value.
     events.push(invocation(7, one, &read));
     events.push(completion(8, one, Some((&value(Value::Int(1)), 3))));
-    let (violation, seen) = followed(&events);
+    let (violation, seen) = check_online(&events);
     assert_eq!((violation, seen.given_up), (None, 1));
 }

@@ -10,7 +10,7 @@ use tribunal_checker::{HistoryVerdict, Options, check};
 use tribunal_history::Outcome;
 use tribunal_history::import::read_any;
 
-fn checked(path: &Path, specification: Option<&str>) -> HistoryVerdict {
+fn check_file(path: &Path, specification: Option<&str>) -> HistoryVerdict {
     let imported = read_any(path).unwrap_or_else(|error| panic!("{error}"));
     let specification = specification
         .or(imported.specification)
@@ -21,7 +21,7 @@ fn checked(path: &Path, specification: Option<&str>) -> HistoryVerdict {
 
 /// Checks that the outcome is as expected, and that every finding was proved twice.
 fn assert_outcome(path: &Path, specification: Option<&str>, expected: Outcome) {
-    let result = checked(path, specification);
+    let result = check_file(path, specification);
     assert_eq!(result.outcome, expected, "{}: {}", path.display(), result.detail);
     for finding in &result.findings {
         assert!(finding.minimised.proved_again, "{}: {finding:#?}", path.display());
@@ -29,7 +29,7 @@ fn assert_outcome(path: &Path, specification: Option<&str>, expected: Outcome) {
 }
 
 #[test]
-fn porcupines_histories_are_checked_as_porcupine_does() {
+fn verdicts_match_porcupine() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/porcupine");
     let verdicts = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("the list of verdicts");
     let mut counts = [0, 0];
@@ -46,7 +46,7 @@ fn porcupines_histories_are_checked_as_porcupine_does() {
         counts[usize::from(expected == Outcome::Pass)] += 1;
         let path = folder.join(file);
         assert_outcome(&path, None, expected);
-        let counted = checked(&path, None).operations.to_string();
+        let counted = check_file(&path, None).operations.to_string();
         assert_eq!(counted, *operations, "{file}");
     }
     assert!(
@@ -56,7 +56,7 @@ fn porcupines_histories_are_checked_as_porcupine_does() {
 }
 
 #[test]
-fn knossos_histories_are_checked_as_knossos_does() {
+fn verdicts_match_knossos() {
     let Some(folder) = std::env::var_os("TRIBUNAL_HISTORIES") else {
         let is_required = std::env::var("TRIBUNAL_REQUIRE_PEERS").is_ok_and(|value| value == "1");
         assert!(

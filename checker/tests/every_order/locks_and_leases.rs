@@ -29,7 +29,7 @@ pub fn events_of(lines: Vec<(u64, Json)>) -> Vec<Event> {
 
 /// A wrong response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
+enum PlantedError {
     GrantedTwice,
     OldHolderAccepted,
     HolderRejected,
@@ -53,7 +53,7 @@ struct Lease {
 
 /// A request in flight.
 #[derive(Clone)]
-struct Open {
+struct PendingRequest {
     process: usize,
     function: &'static str,
     input: Json,
@@ -82,7 +82,7 @@ struct Server {
     replaced: Option<Json>,
     /// The value of a change that was acknowledged and not made.
     dropped: Option<Json>,
-    wrong: Option<Wrong>,
+    wrong: Option<PlantedError>,
 }
 
 impl Server {
@@ -105,19 +105,19 @@ impl Server {
     }
 
     /// Returns true, once, if this wrong response is due, is impossible now, and will reach its client.
-    fn errs(&mut self, wrong: Wrong, open: &Open, is_impossible: bool) -> bool {
+    fn should_plant_error(&mut self, wrong: PlantedError, open: &PendingRequest, is_impossible: bool) -> bool {
         let errs = self.wrong == Some(wrong) && is_impossible && !open.is_lost;
         self.wrong.take_if(|_| errs).is_some()
     }
 
     /// Returns true if a lease was granted so recently that no clock can have ended it, and it was not revoked.
-    fn is_young(&self, lease: i64) -> bool {
+    fn is_lease_surely_alive(&self, lease: i64) -> bool {
         let is_young = |known: &Lease| self.now_ms < known.requested_ms + TTL_MS / 3;
         self.leases.get(&lease).is_some_and(is_young) && !self.ending.contains(&lease)
     }
 
     /// Returns the completion of a request; `None` if it waits for the lock.
-    fn serve(&mut self, open: &Open) -> Option<Json> {
+    fn serve(&mut self, open: &PendingRequest) -> Option<Json> {
         let lease = open.input["lease"].as_i64().unwrap_or(0);
         let key = open.input["key"].as_str().unwrap_or_default();
         let is_alive = self.leases.contains_key(&lease);
@@ -125,8 +125,8 @@ impl Server {
         let output = match open.function {
             "grant" => {
                 let last = self.granted;
-                let is_known = self.holders.contains(&last) && self.is_young(last);
-                self.granted += i64::from(!self.errs(Wrong::IdReused, open, is_known));
+                let is_known = self.holders.contains(&last) && self.is_lease_surely_alive(last);
+                self.granted += i64::from(!self.should_plant_error(PlantedError::IdReused, open, is_known));
                 let requested_ms = open.sent_ms;
                 let deadline_ms = self.now_ms + TTL_MS;
                 self.leases.insert(
@@ -136,7 +136,8 @@ impl Server {
                         deadline_ms,
                     },
                 );
-                json!({"lease": self.granted, "ttl": if self.errs(Wrong::ShortGrant, open, true) { 1 } else { 2 }})
+                let is_short = self.should_plant_error(PlantedError::ShortGrant, open, true);
+                json!({"lease": self.granted, "ttl": if is_short { 1 } else { 2 }})
             }
             "lock" if !is_alive => return error("info", "session is expired"),
             "lock" => {
@@ -145,8 +146,10 @@ impl Server {
                     self.put(&lock_key(lease), "".into(), lease);
                 }
                 let holder = self.queue[0];
-                let is_held = self.holders.contains(&holder) && self.is_young(holder) && self.is_young(lease);
-                if holder != lease && !self.errs(Wrong::GrantedTwice, open, is_held) {
+                let is_held = self.holders.contains(&holder)
+                    && self.is_lease_surely_alive(holder)
+                    && self.is_lease_surely_alive(lease);
+                if holder != lease && !self.should_plant_error(PlantedError::GrantedTwice, open, is_held) {
                     return None;
                 }
                 json!({"key": lock_key(lease)})
@@ -156,13 +159,13 @@ impl Server {
                 self.apply(Txn::delete(key));
                 Json::Null
             }
-            "change" => self.change(open, key),
-            "look" if lease == 0 => self.look(open, key),
+            "change" => self.serve_write(open, key),
+            "look" if lease == 0 => self.serve_read(open, key),
             "look" => {
                 let exists = self.apply(Txn::get(key)).is_some();
-                let is_certain = self.holders.contains(&lease) && self.is_young(lease);
-                let errs = self.errs(Wrong::EndedEarly, open, is_certain)
-                    || self.errs(Wrong::KeyAfterRevoke, open, self.revoked.contains(&lease));
+                let is_certain = self.holders.contains(&lease) && self.is_lease_surely_alive(lease);
+                let errs = self.should_plant_error(PlantedError::EndedEarly, open, is_certain)
+                    || self.should_plant_error(PlantedError::KeyAfterRevoke, open, self.revoked.contains(&lease));
                 (exists != errs).into()
             }
             "attach" | "revoke" if !is_alive => return error("fail", "etcdserver: requested lease not found"),
@@ -179,24 +182,37 @@ impl Server {
                 self.leases
                     .entry(lease)
                     .and_modify(|known| known.deadline_ms = deadline_ms);
-                let errs = self.errs(Wrong::RenewedAfterRevoke, open, self.revoked.contains(&lease));
+                let errs =
+                    self.should_plant_error(PlantedError::RenewedAfterRevoke, open, self.revoked.contains(&lease));
                 json!({"ttl": if is_alive || errs { 2 } else { 0 }})
             }
         };
         let is_past_a_write = open.function == "look" && (self.replaced.is_some() || self.holders.contains(&lease));
-        let is_behind = self.errs(Wrong::RevisionBack, open, is_past_a_write);
+        let is_behind = self.should_plant_error(PlantedError::RevisionBack, open, is_past_a_write);
         Some(json!({"type": "ok", "output": output, "revision": if is_behind { 1 } else { self.model.revision() }}))
     }
 
-    fn change(&mut self, open: &Open, key: &str) -> Json {
+    fn serve_write(&mut self, open: &PendingRequest, key: &str) -> Json {
         let lease = open.input["holder"].as_i64().expect("a lease");
         let is_guarded = open.input.get("lock").is_some();
         let holds = self.queue.contains(&lease);
         let was_replaced = open.input["is_replaced"] == true;
-        let errs = self.errs(Wrong::OldHolderAccepted, open, is_guarded && !holds && was_replaced)
-            || self.errs(Wrong::HolderRejected, open, is_guarded && self.is_young(lease));
+        let errs = self.should_plant_error(
+            PlantedError::OldHolderAccepted,
+            open,
+            is_guarded && !holds && was_replaced,
+        ) || self.should_plant_error(
+            PlantedError::HolderRejected,
+            open,
+            is_guarded && self.is_lease_surely_alive(lease),
+        );
         let changed = !is_guarded || holds != errs;
-        if changed && is_guarded && !open.is_lost && self.wrong == Some(Wrong::ChangeLost) && self.dropped.is_none() {
+        if changed
+            && is_guarded
+            && !open.is_lost
+            && self.wrong == Some(PlantedError::ChangeLost)
+            && self.dropped.is_none()
+        {
             self.dropped = Some(open.input["value"].clone());
             self.put("elsewhere", "".into(), 0);
         } else if changed {
@@ -206,14 +222,14 @@ impl Server {
         json!({"changed": changed})
     }
 
-    fn look(&mut self, open: &Open, key: &str) -> Json {
+    fn serve_read(&mut self, open: &PendingRequest, key: &str) -> Json {
         let is_guarded = key == "compared-0";
-        self.errs(Wrong::ChangeLost, open, is_guarded && self.dropped.is_some());
-        if self.errs(Wrong::PhantomValue, open, true) {
+        self.should_plant_error(PlantedError::ChangeLost, open, is_guarded && self.dropped.is_some());
+        if self.should_plant_error(PlantedError::PhantomValue, open, true) {
             return (-1).into();
         }
         match self.replaced.clone() {
-            Some(old) if self.errs(Wrong::StaleValue, open, is_guarded) => old,
+            Some(old) if self.should_plant_error(PlantedError::StaleValue, open, is_guarded) => old,
             _ => json!(self.apply(Txn::get(key))),
         }
     }
@@ -231,7 +247,7 @@ struct Client {
     seen: Json,
     steps: Vec<&'static str>,
     wakes_ms: u64,
-    open: Option<Open>,
+    open: Option<PendingRequest>,
 }
 
 impl Client {
@@ -276,7 +292,7 @@ impl Client {
         (function, input)
     }
 
-    fn complete(&mut self, open: &Open, completion: &Json, server: &mut Server) {
+    fn complete(&mut self, open: &PendingRequest, completion: &Json, server: &mut Server) {
         let output = &completion["output"];
         match (open.function, completion["type"] == "ok") {
             ("grant", true) => self.lease = output["lease"].as_i64().expect("a lease"),
@@ -298,14 +314,19 @@ impl Client {
 }
 
 /// Generates a history of about `steps / 3` operations. Returns `None` if the wrong response found no place.
-fn history(specification: &str, draw: &mut Draw, steps: u64, wrong: Option<Wrong>) -> Option<Vec<Event>> {
+fn generate_history(
+    specification: &str,
+    draw: &mut Draw,
+    steps: u64,
+    wrong: Option<PlantedError>,
+) -> Option<Vec<Event>> {
     let mut server = Server {
         wrong,
         ..Server::default()
     };
     let mut clients = vec![Client::default(); 1 + draw.below(4) as usize];
     let lost = [0, 2, 10][draw.below(3) as usize];
-    let (mut lines, mut late): (Vec<(u64, Json)>, Vec<Open>) = Default::default();
+    let (mut lines, mut late): (Vec<(u64, Json)>, Vec<PendingRequest>) = Default::default();
     for _ in 0..steps {
         server.now_ms += draw.below(30);
         let expired = server
@@ -329,7 +350,7 @@ fn history(specification: &str, draw: &mut Draw, steps: u64, wrong: Option<Wrong
                 lines.push((server.now_ms, line));
                 let sent_ms = server.now_ms;
                 let is_lost = draw.percent(lost);
-                client.open = Some(Open {
+                client.open = Some(PendingRequest {
                     process,
                     function,
                     input,
@@ -363,11 +384,11 @@ fn history(specification: &str, draw: &mut Draw, steps: u64, wrong: Option<Wrong
 }
 
 #[test]
-fn locks_and_leases_of_the_model_are_never_accused() {
+fn valid_lock_and_lease_histories_have_no_violations() {
     for specification in ["lock", "lease"] {
         let mut passed = 0;
         for seed in 0..HISTORIES {
-            let events = history(specification, &mut Draw::new(seed), 500, None).expect("nothing is wrong");
+            let events = generate_history(specification, &mut Draw::new(seed), 500, None).expect("nothing is wrong");
             let verdict = check(specification, &events, &Options::default()).expect("a history");
             let is_silent = [Outcome::Pass, Outcome::Vacuous].contains(&verdict.outcome);
             assert!(is_silent, "{specification}, seed {seed}: {}", verdict.detail);
@@ -382,7 +403,7 @@ fn locks_and_leases_of_the_model_are_never_accused() {
 
 #[test]
 fn each_kind_of_impossible_response_is_found() {
-    use Wrong::*;
+    use PlantedError::*;
     let of_locks = [
         GrantedTwice,
         OldHolderAccepted,
@@ -403,7 +424,7 @@ fn each_kind_of_impossible_response_is_found() {
     for (specification, kinds) in [("lock", &of_locks[..]), ("lease", &of_leases)] {
         for (seed, wrong) in (0..HISTORIES).zip(kinds.iter().cycle()) {
             let mut draw = Draw::new(seed);
-            let events = (0..1_000).find_map(|_| history(specification, &mut draw, 400, Some(*wrong)));
+            let events = (0..1_000).find_map(|_| generate_history(specification, &mut draw, 400, Some(*wrong)));
             let events = events.expect("some history has a place for it");
             let verdict = check(specification, &events, &Options::default()).expect("a history");
             assert_eq!(
@@ -423,7 +444,7 @@ fn each_kind_of_impossible_response_is_found() {
 #[test]
 fn errors_injected_into_locks_and_leases_are_detected() {
     for specification in ["lock", "lease"] {
-        let events = history(specification, &mut Draw::new(3), 20_000, None).expect("nothing is wrong");
+        let events = generate_history(specification, &mut Draw::new(3), 20_000, None).expect("nothing is wrong");
         let found = sensitivity(specification, &events, 20, &Options::default())
             .expect("a history")
             .expect("it passes");

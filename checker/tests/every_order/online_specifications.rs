@@ -17,7 +17,7 @@ use tribunal_history::{Completion, Event, Invocation, NodeId, Outcome, ProcessId
 
 /// Returns the violations with the indexes of the events at which they were reported, and the statistics. Violations
 /// reported at the end get the index after the last event.
-fn followed(kind: &str, events: &[Event]) -> (Vec<(usize, Violation)>, Followed) {
+fn check_online(kind: &str, events: &[Event]) -> (Vec<(usize, Violation)>, Followed) {
     let mut follow = follow(kind).expect("every kind is followed");
     let mut reported = Vec::new();
     for (index, event) in events.iter().enumerate() {
@@ -30,7 +30,7 @@ fn followed(kind: &str, events: &[Event]) -> (Vec<(usize, Violation)>, Followed)
 }
 
 /// Returns by key whether some order explains these events, by trying every order.
-fn explained<S: Recorded>(events: &[Event]) -> BTreeMap<Option<String>, bool> {
+fn brute_force_by_key<S: Recorded>(events: &[Event]) -> BTreeMap<Option<String>, bool> {
     let operations = pair(events).expect("well formed");
     let entries = entries::<S>(&operations).expect("operations of this kind");
     let each = entries.partitions().into_iter();
@@ -39,7 +39,7 @@ fn explained<S: Recorded>(events: &[Event]) -> BTreeMap<Option<String>, bool> {
 }
 
 /// Returns the index at which every operation has ended that was open at the event at `index`.
-fn settled(events: &[Event], index: usize) -> usize {
+fn index_when_open_operations_end(events: &[Event], index: usize) -> usize {
     let mut open = BTreeMap::new();
     for event in &events[..=index] {
         match event {
@@ -73,7 +73,7 @@ fn settled(events: &[Event], index: usize) -> usize {
 }
 
 /// Formats events for people, one per line.
-fn shown(events: &[Event]) -> String {
+fn format_events(events: &[Event]) -> String {
     let shown = events.iter().map(|event| match event {
         Event::Invoke(event) => format!(
             "{} client {}: {} {}",
@@ -89,15 +89,15 @@ fn shown(events: &[Event]) -> String {
 
 /// The number of histories of a kind by result.
 #[derive(Debug, Default)]
-struct Tally {
+struct VerdictCounts {
     holds: u64,
     violated: u64,
     given_up: u64,
 }
 
 /// Follows small histories, correct and incorrect, and compares the results with trying every order.
-fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
-    let mut tally = Tally::default();
+fn compare_with_brute_force<S: Recorded>(names: &[u64]) -> VerdictCounts {
+    let mut tally = VerdictCounts::default();
     let mut draw = Draw::new(7);
     for seed in 0..rounds() {
         let run = Run {
@@ -114,8 +114,8 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
         if draw.percent(20) {
             events.truncate(1 + draw.below(events.len() as u64) as usize);
         }
-        let (reported, followed) = followed(S::NAME, &events);
-        let truth = explained::<S>(&events);
+        let (reported, followed) = check_online(S::NAME, &events);
+        let truth = brute_force_by_key::<S>(&events);
         let of_others = |key: &Option<String>| reported.iter().filter(|(_, violation)| violation.key != *key).count();
         let of = |key: &Option<String>| {
             reported
@@ -126,7 +126,11 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
         for (key, &holds) in &truth {
             let reported = of(key);
             if holds {
-                assert!(reported.is_empty(), "{run:?}: {reported:?} is none: {}", shown(&events));
+                assert!(
+                    reported.is_empty(),
+                    "{run:?}: {reported:?} is none: {}",
+                    format_events(&events)
+                );
                 continue;
             }
             let [(index, _)] = reported[..] else {
@@ -134,35 +138,36 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
                 assert!(
                     followed.given_up > 0,
                     "{run:?}: {key:?} is violated: {}",
-                    shown(&events)
+                    format_events(&events)
                 );
                 continue;
             };
-            let certain = (0..events.len()).find(|&at| explained::<S>(&events[..=at]).get(key) == Some(&false));
+            let certain =
+                (0..events.len()).find(|&at| brute_force_by_key::<S>(&events[..=at]).get(key) == Some(&false));
             let certain = certain.expect("the whole history is one of them");
             assert!(
                 certain <= *index,
                 "{run:?}: reported at {index}, certain at {certain}: {}",
-                shown(&events)
+                format_events(&events)
             );
-            let mut due = settled(&events, certain);
+            let mut due = index_when_open_operations_end(&events, certain);
             if S::NAME == FifoQueue::NAME && due < events.len() {
                 // Of two dequeues that returned the same value, the one that ends last is reported.
-                due = settled(&events, due);
+                due = index_when_open_operations_end(&events, due);
             }
             // Each event reports one violation, and the next event the next one.
             let latest = due + of_others(key);
             assert!(
                 *index <= latest,
                 "{run:?}: reported at {index}, due at {latest}: {}",
-                shown(&events)
+                format_events(&events)
             );
         }
         assert!(
             reported.iter().all(|(_, reported)| truth.contains_key(&reported.key)),
             "{run:?}: {reported:?}"
         );
-        assert_eq!(followed.keys, truth.len(), "{run:?}: {}", shown(&events));
+        assert_eq!(followed.keys, truth.len(), "{run:?}: {}", format_events(&events));
         match (reported.len(), followed.given_up) {
             (0, 0) => tally.holds += 1,
             (_, 0) => tally.violated += 1,
@@ -173,8 +178,8 @@ fn against_every_order<S: Recorded>(names: &[u64]) -> Tally {
     tally
 }
 
-impl Tally {
-    fn given_up_less_than(&self, percent: u64) {
+impl VerdictCounts {
+    fn assert_undecided_below(&self, percent: u64) {
         let least = rounds() / 100;
         assert!(self.holds > least && self.violated > least, "both kinds: {self:?}");
         assert!(self.given_up * 100 <= rounds() * percent, "{self:?}");
@@ -182,46 +187,46 @@ impl Tally {
 }
 
 #[test]
-fn strings() {
-    against_every_order::<Kv>(&[1, 2]).given_up_less_than(0);
+fn strings_match_brute_force() {
+    compare_with_brute_force::<Kv>(&[1, 2]).assert_undecided_below(0);
 }
 
 #[test]
-fn registers_that_are_read_and_written_together() {
-    against_every_order::<MultiRegister>(&[1, 2]).given_up_less_than(0);
+fn multi_registers_match_brute_force() {
+    compare_with_brute_force::<MultiRegister>(&[1, 2]).assert_undecided_below(0);
 }
 
 #[test]
-fn locks() {
-    against_every_order::<Mutex>(&[1]).given_up_less_than(0);
-    against_every_order::<ReentrantMutex>(&[1]).given_up_less_than(0);
+fn locks_match_brute_force() {
+    compare_with_brute_force::<Mutex>(&[1]).assert_undecided_below(0);
+    compare_with_brute_force::<ReentrantMutex>(&[1]).assert_undecided_below(0);
 }
 
 #[test]
-fn sets() {
-    against_every_order::<Set>(&[0, 2, 4]).given_up_less_than(0);
+fn sets_match_brute_force() {
+    compare_with_brute_force::<Set>(&[0, 2, 4]).assert_undecided_below(0);
 }
 
 #[test]
-fn counters() {
-    against_every_order::<Counter>(&[1]).given_up_less_than(0);
+fn counters_match_brute_force() {
+    compare_with_brute_force::<Counter>(&[1]).assert_undecided_below(0);
 }
 
 #[test]
-fn queues() {
-    against_every_order::<FifoQueue>(&[0]).given_up_less_than(1);
-    against_every_order::<FifoQueue>(&[2, 4]).given_up_less_than(5);
-    against_every_order::<UnorderedQueue>(&[0, 2]).given_up_less_than(0);
+fn queues_match_brute_force() {
+    compare_with_brute_force::<FifoQueue>(&[0]).assert_undecided_below(1);
+    compare_with_brute_force::<FifoQueue>(&[2, 4]).assert_undecided_below(5);
+    compare_with_brute_force::<UnorderedQueue>(&[0, 2]).assert_undecided_below(0);
 }
 
 #[test]
-fn ids() {
-    against_every_order::<UniqueIds>(&[1]).given_up_less_than(0);
+fn unique_ids_match_brute_force() {
+    compare_with_brute_force::<UniqueIds>(&[1]).assert_undecided_below(0);
 }
 
 #[test]
-fn stores_with_revisions() {
-    against_every_order::<EtcdKv>(&[1, 2]).given_up_less_than(25);
+fn etcd_revisions_match_brute_force() {
+    compare_with_brute_force::<EtcdKv>(&[1, 2]).assert_undecided_below(25);
 }
 
 /// The shape of histories that are too long to try every order.
@@ -236,7 +241,7 @@ const LONGER: Run = Run {
 };
 
 #[test]
-fn longer_histories_are_followed_as_they_are_checked() {
+fn online_and_offline_verdicts_agree_on_longer_histories() {
     let options = Options {
         findings_max: 0,
         // Histories that are hard to check say nothing here.
@@ -274,7 +279,7 @@ fn longer_histories_are_followed_as_they_are_checked() {
             };
             let mut events = Vec::new();
             run.events(|event| events.push(event));
-            let (violations, followed) = followed(kind, &events);
+            let (violations, followed) = check_online(kind, &events);
             let verdict = check(kind, &events, &options).expect("a history of this kind");
             let is_sure = followed.given_up == 0;
             match verdict.outcome {
@@ -295,7 +300,7 @@ fn longer_histories_are_followed_as_they_are_checked() {
 }
 
 #[test]
-fn long_histories_are_followed_to_their_end_in_little_memory() {
+fn online_check_finishes_long_histories_in_little_memory() {
     for (kind, names, given_up_max) in [
         // Indeterminate appends may have any order, so some keys are too hard.
         ("kv", 100, 2),
@@ -330,7 +335,7 @@ fn long_histories_are_followed_to_their_end_in_little_memory() {
 }
 
 #[test]
-fn who_never_ends_does_not_hold_up_the_others_for_ever() {
+fn unfinished_operation_does_not_block_online_check() {
     let mut follow = follow("kv").expect("strings are followed");
     let mut seq = 0;
     let mut invoke = |process, function: &str, key: &str| {
@@ -371,7 +376,7 @@ fn who_never_ends_does_not_hold_up_the_others_for_ever() {
 }
 
 /// Breaks one event.
-fn broken(draw: &mut Draw, events: &mut Vec<Event>) {
+fn corrupt_one_event(draw: &mut Draw, events: &mut Vec<Event>) {
     let index = draw.below(events.len() as u64) as usize;
     let other = ProcessId(draw.below(4) as u32);
     let odd = [
@@ -394,7 +399,7 @@ fn broken(draw: &mut Draw, events: &mut Vec<Event>) {
 }
 
 /// Compares the errors for malformed histories with those of `read`, which the check calls first.
-fn mistakes_are_named_as<S: Recorded>() {
+fn assert_same_errors_as<S: Recorded>() {
     let mut draw = Draw::new(5);
     let mut mistakes = 0;
     for seed in 0..rounds() / 10 {
@@ -409,7 +414,7 @@ fn mistakes_are_named_as<S: Recorded>() {
         };
         let mut events = Vec::new();
         run.events(|event| events.push(event));
-        broken(&mut draw, &mut events);
+        corrupt_one_event(&mut draw, &mut events);
         let read = |events: &[Event]| -> Result<(), CheckError> {
             entries::<S>(&pair(events)?)?;
             Ok(())
@@ -419,7 +424,7 @@ fn mistakes_are_named_as<S: Recorded>() {
         match (&said, read(&events)) {
             // The check pairs all events before it parses any.
             (Err(CheckError::Parse(_)), Err(CheckError::Pair(_))) => {}
-            (_, expected) => assert_eq!(said, expected, "{run:?}: {}", shown(&events)),
+            (_, expected) => assert_eq!(said, expected, "{run:?}: {}", format_events(&events)),
         }
         mistakes += u64::from(said.is_err());
         follow.finish();
@@ -433,15 +438,15 @@ fn mistakes_are_named_as<S: Recorded>() {
 }
 
 #[test]
-fn mistakes_are_named_as_the_check_names_them() {
-    mistakes_are_named_as::<Kv>();
-    mistakes_are_named_as::<MultiRegister>();
-    mistakes_are_named_as::<Mutex>();
-    mistakes_are_named_as::<ReentrantMutex>();
-    mistakes_are_named_as::<Set>();
-    mistakes_are_named_as::<Counter>();
-    mistakes_are_named_as::<FifoQueue>();
-    mistakes_are_named_as::<UnorderedQueue>();
-    mistakes_are_named_as::<UniqueIds>();
-    mistakes_are_named_as::<EtcdKv>();
+fn online_and_offline_checks_report_same_input_errors() {
+    assert_same_errors_as::<Kv>();
+    assert_same_errors_as::<MultiRegister>();
+    assert_same_errors_as::<Mutex>();
+    assert_same_errors_as::<ReentrantMutex>();
+    assert_same_errors_as::<Set>();
+    assert_same_errors_as::<Counter>();
+    assert_same_errors_as::<FifoQueue>();
+    assert_same_errors_as::<UnorderedQueue>();
+    assert_same_errors_as::<UniqueIds>();
+    assert_same_errors_as::<EtcdKv>();
 }

@@ -10,7 +10,7 @@ use tribunal_checker::spec::{Counter, FifoQueue, Set, counter, fifo_queue, set};
 use tribunal_checker::{Consistency, ConsistencyModel, HistoryVerdict, Options, check, check_under};
 use tribunal_history::{AnomalyClass, Completion, Event, Invocation, NodeId, Outcome, ProcessId, Seq, Value};
 
-use super::small::{Odds, rounds, small};
+use super::small::{HistoryOdds, rounds, small};
 
 fn set_op(draw: &mut Draw, _: usize) -> set::Op {
     match draw.below(8) {
@@ -20,7 +20,7 @@ fn set_op(draw: &mut Draw, _: usize) -> set::Op {
 }
 
 /// Returns the events of a counter's history, with the client of each operation.
-fn events(entries: &[Entry<Counter>], client: impl Fn(usize) -> usize) -> Vec<Event> {
+fn counter_events(entries: &[Entry<Counter>], client: impl Fn(usize) -> usize) -> Vec<Event> {
     let mut events = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         let (function, input) = match entry.op {
@@ -54,9 +54,9 @@ fn events(entries: &[Entry<Counter>], client: impl Fn(usize) -> usize) -> Vec<Ev
 }
 
 fn small_counter(draw: &mut Draw, operations_max: u64, least: i64) -> Vec<Entry<Counter>> {
-    let odds = Odds {
+    let odds = HistoryOdds {
         erased: 0,
-        ..Odds::any(draw)
+        ..HistoryOdds::any(draw)
     };
     small(draw, operations_max, odds, |draw, _| match draw.percent(50) {
         true => counter::Op::Add(least + draw.below(4) as i64),
@@ -64,24 +64,24 @@ fn small_counter(draw: &mut Draw, operations_max: u64, least: i64) -> Vec<Entry<
     })
 }
 
-fn bounds(entries: &[Entry<Counter>]) -> HistoryVerdict {
+fn check_counter_bounds(entries: &[Entry<Counter>]) -> HistoryVerdict {
     check_under(
         "counter",
         ConsistencyModel::CounterBounds,
-        &events(entries, |index| index),
+        &counter_events(entries, |index| index),
         &Options::default(),
     )
     .unwrap()
 }
 
 #[test]
-fn sets_are_decided_without_a_search_as_by_trying_every_order() {
+fn direct_set_check_matches_brute_force() {
     let mut draw = Draw::new(1);
     let mut illegal = 0;
     for _ in 0..5 * rounds() {
-        let odds = Odds {
+        let odds = HistoryOdds {
             erased: 0,
-            ..Odds::any(&mut draw)
+            ..HistoryOdds::any(&mut draw)
         };
         let mut entries = small::<Set>(&mut draw, 8, odds, set_op);
         // Also reads of any subset, which may not form a chain.
@@ -136,16 +136,16 @@ fn a_long_set_with_many_timeouts_takes_one_step_for_each_operation() {
 }
 
 #[test]
-fn the_bounds_of_a_counter_accuse_no_linearizable_history_and_find_most_others() {
+fn counter_bounds_are_sound_and_find_most_violations() {
     let mut draw = Draw::new(3);
     let mut illegal = 0;
     let mut found = 0;
     for round in 0..3 * rounds() {
         let entries = small_counter(&mut draw, 8, if round % 3 == 0 { -2 } else { 1 });
         let is_legal = brute::try_every_order(&entries);
-        let is_found = bounds(&entries).outcome == Outcome::Fail;
+        let is_found = check_counter_bounds(&entries).outcome == Outcome::Fail;
         assert!(!(is_legal && is_found), "{entries:?}");
-        let whole = check("counter", &events(&entries, |index| index), &Options::default()).unwrap();
+        let whole = check("counter", &counter_events(&entries, |index| index), &Options::default()).unwrap();
         assert_eq!(
             (whole.outcome != Outcome::Fail, whole.model()),
             (is_legal, Consistency::Linearizable.into())
@@ -160,7 +160,7 @@ fn the_bounds_of_a_counter_accuse_no_linearizable_history_and_find_most_others()
 }
 
 #[test]
-fn an_indeterminate_addition_that_a_read_needed_stays_in_effect() {
+fn observed_indeterminate_addition_stays_in_effect() {
     let entry = |op, ret, call, end| Entry::<Counter> {
         id: 0,
         op,
@@ -178,19 +178,22 @@ fn an_indeterminate_addition_that_a_read_needed_stays_in_effect() {
             read(last, 5),
         ]
     };
-    assert_eq!(bounds(&history(13)).outcome, Outcome::Pass);
-    let stale = &bounds(&history(10)).findings[0];
+    assert_eq!(check_counter_bounds(&history(13)).outcome, Outcome::Pass);
+    let stale = &check_counter_bounds(&history(10)).findings[0];
     assert_eq!(stale.class, AnomalyClass::StaleRead);
     assert!(
         stale.sentence.contains("read 10 from") && stale.sentence.contains("at least 13"),
         "{}",
         stale.sentence
     );
-    assert_eq!(bounds(&history(14)).findings[0].class, AnomalyClass::PhantomValue);
+    assert_eq!(
+        check_counter_bounds(&history(14)).findings[0].class,
+        AnomalyClass::PhantomValue
+    );
 }
 
 #[test]
-fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
+fn undecided_counter_suggests_weaker_model() {
     let checked = |wrong, consistency| {
         let shape = Shape {
             operations: 4_000,
@@ -208,7 +211,7 @@ fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
             consistency,
             ..Options::default()
         };
-        check("counter", &events(&entries, |index| index), &options).unwrap()
+        check("counter", &counter_events(&entries, |index| index), &options).unwrap()
     };
     let passed = checked(Wrong::Nothing, None);
     assert_eq!(
@@ -234,7 +237,7 @@ fn a_counter_that_the_search_leaves_open_names_the_weaker_model() {
 }
 
 #[test]
-fn a_violation_of_a_queue_is_shown_without_the_timeouts_around_it() {
+fn queue_counterexample_omits_unrelated_timeouts() {
     let mut value = 0;
     let shape = Shape {
         operations: 1_500,
@@ -271,7 +274,7 @@ fn a_violation_of_a_queue_is_shown_without_the_timeouts_around_it() {
 }
 
 #[test]
-fn sequential_consistency_is_decided_as_by_trying_every_order() {
+fn sequential_consistency_matches_brute_force() {
     let mut draw = Draw::new(6);
     let mut outcomes = [0, 0];
     for _ in 0..rounds() {
@@ -307,7 +310,7 @@ fn sequential_consistency_is_decided_as_by_trying_every_order() {
             consistency: Some(Consistency::Sequential),
             ..Options::default()
         };
-        let verdict = check("counter", &events(&entries, |index| clients[index]), &options).unwrap();
+        let verdict = check("counter", &counter_events(&entries, |index| clients[index]), &options).unwrap();
         assert_eq!(
             matches!(verdict.outcome, Outcome::Pass | Outcome::Vacuous),
             is_legal,

@@ -4,15 +4,15 @@ use tribunal_checker::{CheckError, Consistency, Options, check};
 use tribunal_history::event::Invocation;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Outcome, ProcessId, Seq, Value};
 
-use super::history::{Txn, at_once, by_clients, checked, events, in_turn};
+use super::history::{Txn, check_transactions, concurrent_txns, events, sequential_txns, txns_by_client};
 use Consistency::{
     ReadCommitted, ReadUncommitted, Serializable, SnapshotIsolation, StrictSerializable, StrongSessionSerializable,
     StrongSessionSnapshotIsolation, StrongSnapshotIsolation,
 };
 
 /// Returns the class of the first finding and the number of its transactions, under the strongest model.
-fn first(txns: &[Txn]) -> (AnomalyClass, usize) {
-    let result = checked(txns, StrictSerializable);
+fn first_finding(txns: &[Txn]) -> (AnomalyClass, usize) {
+    let result = check_transactions(txns, StrictSerializable);
     assert_eq!(result.outcome, Outcome::Fail, "{}", result.detail);
     let finding = &result.findings[0];
     assert!(finding.minimised.proved_again, "{}", finding.sentence);
@@ -20,15 +20,15 @@ fn first(txns: &[Txn]) -> (AnomalyClass, usize) {
 }
 
 /// Returns the strongest models that still hold, as the detail names them.
-fn standing(txns: &[Txn]) -> String {
-    let detail = checked(txns, StrictSerializable).detail;
+fn strongest_satisfied_models(txns: &[Txn]) -> String {
+    let detail = check_transactions(txns, StrictSerializable).detail;
     let verdict = detail.split("; ").next().expect("the first part");
     let strongest = verdict.split(", but satisfies ").last().unwrap_or_default();
     strongest.replace(" and ", ", ")
 }
 
 fn holds(txns: &[Txn], model: Consistency) -> bool {
-    match checked(txns, model).outcome {
+    match check_transactions(txns, model).outcome {
         Outcome::Pass => true,
         Outcome::Fail => false,
         other => panic!("{other:?}"),
@@ -36,29 +36,32 @@ fn holds(txns: &[Txn], model: Consistency) -> bool {
 }
 
 #[test]
-fn what_one_order_explains_is_valid() {
-    let txns = in_turn(&["ax=1 ay=1", "rx=1 ax=2", "rx=1,2 ry=1", "ry=1 ay=2 ry=1,2", "rz="]);
-    let result = checked(&txns, StrictSerializable);
+fn serializable_history_is_valid() {
+    let txns = sequential_txns(&["ax=1 ay=1", "rx=1 ax=2", "rx=1,2 ry=1", "ry=1 ay=2 ry=1,2", "rz="]);
+    let result = check_transactions(&txns, StrictSerializable);
     assert_eq!(
         (result.outcome, result.certificates_verified),
         (Outcome::Pass, 1),
         "{}",
         result.detail
     );
-    assert!(holds(&in_turn(&["wx=1", "rx=1 wx=2", "rx=2 ry="]), StrictSerializable));
+    assert!(holds(
+        &sequential_txns(&["wx=1", "rx=1 wx=2", "rx=2 ry="]),
+        StrictSerializable
+    ));
     // Nothing is read, so nothing can be wrong.
     assert_eq!(
-        checked(&at_once(&["ax=1", "ax=2"]), StrictSerializable).outcome,
+        check_transactions(&concurrent_txns(&["ax=1", "ax=2"]), StrictSerializable).outcome,
         Outcome::Vacuous
     );
 }
 
 #[test]
 fn g0_two_transactions_overwrite_each_other() {
-    let txns = at_once(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
-    assert_eq!(first(&txns), (AnomalyClass::G0, 3));
-    assert_eq!(standing(&txns), "not even read-uncommitted holds");
-    let sentence = &checked(&txns, ReadUncommitted).findings[0].sentence;
+    let txns = concurrent_txns(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::G0, 3));
+    assert_eq!(strongest_satisfied_models(&txns), "not even read-uncommitted holds");
+    let sentence = &check_transactions(&txns, ReadUncommitted).findings[0].sentence;
     for part in [
         "T1 (client 0 on n1 at",
         "T1 must precede T2 (write-write on x): T1 appended 1 to x before T2 appended 2, as shown by a read of [1 2].",
@@ -70,60 +73,75 @@ fn g0_two_transactions_overwrite_each_other() {
 }
 
 #[test]
-fn g1a_what_failed_is_read() {
-    let txns = at_once(&["fail ax=1", "rx=1"]);
-    assert_eq!(first(&txns), (AnomalyClass::G1a, 2));
-    assert_eq!(standing(&txns), "read-uncommitted");
-    assert_eq!(first(&at_once(&["fail wx=1", "rx=1"])).0, AnomalyClass::G1a);
+fn g1a_aborted_write_is_read() {
+    let txns = concurrent_txns(&["fail ax=1", "rx=1"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::G1a, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "read-uncommitted");
+    assert_eq!(
+        first_finding(&concurrent_txns(&["fail wx=1", "rx=1"])).0,
+        AnomalyClass::G1a
+    );
     // Indeterminate is not failed: a transaction whose effect is seen has happened.
-    assert!(holds(&at_once(&["info ax=1", "rx=1"]), StrictSerializable));
-    assert!(holds(&at_once(&["info ax=1", "rx="]), StrictSerializable));
+    assert!(holds(&concurrent_txns(&["info ax=1", "rx=1"]), StrictSerializable));
+    assert!(holds(&concurrent_txns(&["info ax=1", "rx="]), StrictSerializable));
 }
 
 #[test]
-fn g1b_half_a_transaction_is_read() {
-    let txns = at_once(&["ax=1 ax=2", "rx=1", "rx=1,2"]);
-    assert_eq!(first(&txns), (AnomalyClass::G1b, 2));
-    assert_eq!(first(&at_once(&["wx=1 wx=2", "rx=1"])), (AnomalyClass::G1b, 2));
-    assert!(holds(&at_once(&["ax=1 rx=1 ax=2", "rx=1,2"]), StrictSerializable));
+fn g1b_intermediate_write_is_read() {
+    let txns = concurrent_txns(&["ax=1 ax=2", "rx=1", "rx=1,2"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::G1b, 2));
+    assert_eq!(
+        first_finding(&concurrent_txns(&["wx=1 wx=2", "rx=1"])),
+        (AnomalyClass::G1b, 2)
+    );
+    assert!(holds(
+        &concurrent_txns(&["ax=1 rx=1 ax=2", "rx=1,2"]),
+        StrictSerializable
+    ));
 }
 
 #[test]
 fn g1c_two_transactions_read_from_each_other() {
-    let txns = at_once(&["ax=1 ry=1", "ay=1 rx=1"]);
-    assert_eq!(first(&txns), (AnomalyClass::G1c, 2));
-    assert_eq!(standing(&txns), "read-uncommitted");
-    assert_eq!(first(&at_once(&["wx=1 ry=1", "wy=1 rx=1"])), (AnomalyClass::G1c, 2));
+    let txns = concurrent_txns(&["ax=1 ry=1", "ay=1 rx=1"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::G1c, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "read-uncommitted");
+    assert_eq!(
+        first_finding(&concurrent_txns(&["wx=1 ry=1", "wy=1 rx=1"])),
+        (AnomalyClass::G1c, 2)
+    );
     // With an overwritten element instead of one of the reads.
     assert_eq!(
-        first(&at_once(&["ax=1 ry=1", "ax=2 ay=1", "rx=1,2"])).0,
+        first_finding(&concurrent_txns(&["ax=1 ry=1", "ax=2 ay=1", "rx=1,2"])).0,
         AnomalyClass::G1c
     );
 }
 
 #[test]
 fn g_single_one_transaction_misses_half_of_another() {
-    let txns = at_once(&["ax=1 ay=1", "rx=1 ry="]);
-    assert_eq!(first(&txns), (AnomalyClass::GSingle, 2));
-    assert_eq!(standing(&txns), "read-committed");
+    let txns = concurrent_txns(&["ax=1 ay=1", "rx=1 ry="]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::GSingle, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "read-committed");
     assert!(!holds(&txns, SnapshotIsolation) && holds(&txns, ReadCommitted));
-    assert_eq!(first(&at_once(&["wx=1 wy=1", "rx=1 ry="])), (AnomalyClass::GSingle, 2));
+    assert_eq!(
+        first_finding(&concurrent_txns(&["wx=1 wy=1", "rx=1 ry="])),
+        (AnomalyClass::GSingle, 2)
+    );
 }
 
 #[test]
 fn g_nonadjacent_two_readers_see_two_writers_in_different_orders() {
-    let txns = at_once(&["ax=1", "ay=1", "rx=1 ry=", "rx= ry=1"]);
-    assert_eq!(first(&txns), (AnomalyClass::GNonadjacent, 4));
-    assert_eq!(standing(&txns), "read-committed");
+    let txns = concurrent_txns(&["ax=1", "ay=1", "rx=1 ry=", "rx= ry=1"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::GNonadjacent, 4));
+    assert_eq!(strongest_satisfied_models(&txns), "read-committed");
     assert_eq!(
-        first(&at_once(&["wx=1", "wy=1", "rx=1 ry=", "rx= ry=1"])),
+        first_finding(&concurrent_txns(&["wx=1", "wy=1", "rx=1 ry=", "rx= ry=1"])),
         (AnomalyClass::GNonadjacent, 4)
     );
 }
 
 /// None of these dependencies follows from a single observation.
 #[test]
-fn the_order_of_versions_follows_from_everything_together() {
+fn version_order_is_inferred_from_combined_constraints() {
     // The writes are concurrent with everything, and the reads go back.
     let at = |process, began, ended, steps: &str| Txn {
         process,
@@ -141,14 +159,14 @@ fn the_order_of_versions_follows_from_everything_together() {
     ];
     assert!(holds(&back, Serializable) && holds(&back, StrongSessionSnapshotIsolation));
     assert!(!holds(&back, StrongSnapshotIsolation));
-    let finding = &checked(&back, StrictSerializable).findings[0];
+    let finding = &check_transactions(&back, StrictSerializable).findings[0];
     assert_eq!(
         (finding.class, finding.operations.len()),
         (AnomalyClass::GSingleRealtime, 5)
     );
     assert!(finding.minimised.proved_again);
     // By real time 7 comes first, by the order of the client last.
-    let both = in_turn(&["wx=7", "rx=8", "rx=7"]);
+    let both = sequential_txns(&["wx=7", "rx=8", "rx=7"]);
     let both: Vec<Txn> = both.into_iter().chain([at(9, 0, 1, "wx=8")]).collect();
     let both: Vec<Txn> = both
         .into_iter()
@@ -159,21 +177,24 @@ fn the_order_of_versions_follows_from_everything_together() {
         })
         .collect();
     assert!(holds(&both, StrongSessionSerializable));
-    assert_eq!(first(&both).0, AnomalyClass::GSingleRealtime);
+    assert_eq!(first_finding(&both).0, AnomalyClass::GSingleRealtime);
     // A transaction that read both versions of y shows the order in which those of x were written.
-    let by_another_key = at_once(&["wx=1 wy=1", "ry=1 wx=2 wy=2", "ry=2 rx=1"]);
+    let by_another_key = concurrent_txns(&["wx=1 wy=1", "ry=1 wx=2 wy=2", "ry=2 rx=1"]);
     assert!(holds(&by_another_key, ReadCommitted) && !holds(&by_another_key, SnapshotIsolation));
     // Later reads of a transaction count as well, as far as a model allows them to differ.
-    assert!(!holds(&at_once(&["wx=1 wx=2", "rx= rx=1"]), ReadCommitted));
-    assert!(!holds(&at_once(&["wx=1 ry= ry=1", "wy=1 rx= rx=1"]), ReadCommitted));
-    assert!(holds(&at_once(&["wx=1", "wx=2", "rx=1 rx=2"]), ReadCommitted));
+    assert!(!holds(&concurrent_txns(&["wx=1 wx=2", "rx= rx=1"]), ReadCommitted));
+    assert!(!holds(
+        &concurrent_txns(&["wx=1 ry= ry=1", "wy=1 rx= rx=1"]),
+        ReadCommitted
+    ));
+    assert!(holds(&concurrent_txns(&["wx=1", "wx=2", "rx=1 rx=2"]), ReadCommitted));
 }
 
 #[test]
-fn a_transaction_appends_in_its_own_order() {
+fn appends_of_one_transaction_keep_their_order() {
     for read in ["rx=2,1", "rx=2"] {
-        let txns = at_once(&["ax=1 ax=2", read]);
-        let result = checked(&txns, SnapshotIsolation);
+        let txns = concurrent_txns(&["ax=1 ax=2", read]);
+        let result = check_transactions(&txns, SnapshotIsolation);
         let mut classes = result.findings.iter().map(|finding| finding.class);
         assert!(
             classes.any(|class| class == AnomalyClass::Internal),
@@ -181,30 +202,36 @@ fn a_transaction_appends_in_its_own_order() {
             result.detail
         );
     }
-    assert!(!holds(&at_once(&["ax=1 ax=2", "rx= rx=1", "rx=1,2"]), ReadCommitted));
+    assert!(!holds(
+        &concurrent_txns(&["ax=1 ax=2", "rx= rx=1", "rx=1,2"]),
+        ReadCommitted
+    ));
 }
 
 #[test]
 fn g2_item_two_transactions_miss_each_other() {
-    let txns = at_once(&["rx= ay=1", "ry= ax=1"]);
-    assert_eq!(first(&txns), (AnomalyClass::G2Item, 2));
-    assert_eq!(standing(&txns), "strong-snapshot-isolation");
+    let txns = concurrent_txns(&["rx= ay=1", "ry= ax=1"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::G2Item, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "strong-snapshot-isolation");
     assert!(holds(&txns, SnapshotIsolation) && !holds(&txns, Serializable));
-    assert_eq!(first(&at_once(&["rx= wy=1", "ry= wx=1"])), (AnomalyClass::G2Item, 2));
+    assert_eq!(
+        first_finding(&concurrent_txns(&["rx= wy=1", "ry= wx=1"])),
+        (AnomalyClass::G2Item, 2)
+    );
 }
 
 #[test]
 fn lost_update_two_transactions_build_on_the_same_state() {
-    let txns = at_once(&["ax=1", "rx=1 ax=2", "rx=1 ax=3", "rx=1,2,3"]);
-    assert_eq!(first(&txns), (AnomalyClass::LostUpdate, 2));
-    assert_eq!(standing(&txns), "read-committed");
+    let txns = concurrent_txns(&["ax=1", "rx=1 ax=2", "rx=1 ax=3", "rx=1,2,3"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::LostUpdate, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "read-committed");
     // The update is lost even if no transaction reads the result.
     assert_eq!(
-        first(&at_once(&["rx= ax=2", "rx= ax=3"])),
+        first_finding(&concurrent_txns(&["rx= ax=2", "rx= ax=3"])),
         (AnomalyClass::LostUpdate, 2)
     );
     assert_eq!(
-        first(&at_once(&["wx=1", "rx=1 wx=2", "rx=1 wx=3"])),
+        first_finding(&concurrent_txns(&["wx=1", "rx=1 wx=2", "rx=1 wx=3"])),
         (AnomalyClass::LostUpdate, 2)
     );
 }
@@ -218,54 +245,75 @@ fn internal_a_transaction_contradicts_itself() {
         "ax=9 rx=1",
         "rx=1 ax=9 rx=1,9,2",
     ] {
-        let txns = at_once(&[steps, "ax=2", if steps.contains("ax=1 ") { "ay=1" } else { "ax=1" }]);
-        let result = checked(&txns, Serializable);
+        let txns = concurrent_txns(&[steps, "ax=2", if steps.contains("ax=1 ") { "ay=1" } else { "ax=1" }]);
+        let result = check_transactions(&txns, Serializable);
         let classes: Vec<_> = result.findings.iter().map(|finding| finding.class).collect();
         assert!(classes.contains(&AnomalyClass::Internal), "{steps}: {classes:?}");
     }
-    assert_eq!(first(&at_once(&["wx=1 rx="])), (AnomalyClass::Internal, 1));
-    assert_eq!(first(&at_once(&["rx=1 wx=1"])), (AnomalyClass::Internal, 1));
+    assert_eq!(
+        first_finding(&concurrent_txns(&["wx=1 rx="])),
+        (AnomalyClass::Internal, 1)
+    );
+    assert_eq!(
+        first_finding(&concurrent_txns(&["rx=1 wx=1"])),
+        (AnomalyClass::Internal, 1)
+    );
     // It reads an element that it appends later.
-    assert_eq!(first(&at_once(&["rx=1 ax=1"])), (AnomalyClass::Internal, 1));
+    assert_eq!(
+        first_finding(&concurrent_txns(&["rx=1 ax=1"])),
+        (AnomalyClass::Internal, 1)
+    );
 }
 
 #[test]
-fn what_lists_cannot_hold() {
-    assert_eq!(first(&at_once(&["ax=1", "rx=1,1"])).0, AnomalyClass::DuplicateElements);
-    assert_eq!(first(&at_once(&["ax=1", "rx=1,7"])).0, AnomalyClass::PhantomValue);
-    assert_eq!(first(&at_once(&["rx=7", "wy=1"])).0, AnomalyClass::PhantomValue);
-    let txns = at_once(&["ax=1", "ax=2", "rx=1,2", "rx=2"]);
-    assert_eq!(first(&txns), (AnomalyClass::IncompatibleOrder, 2));
-    assert_eq!(standing(&txns), "read-uncommitted");
-    let txns = at_once(&["fail ax=1", "ax=2", "rx=1,2"]);
-    let result = checked(&txns, ReadCommitted);
+fn reports_impossible_list_contents() {
+    assert_eq!(
+        first_finding(&concurrent_txns(&["ax=1", "rx=1,1"])).0,
+        AnomalyClass::DuplicateElements
+    );
+    assert_eq!(
+        first_finding(&concurrent_txns(&["ax=1", "rx=1,7"])).0,
+        AnomalyClass::PhantomValue
+    );
+    assert_eq!(
+        first_finding(&concurrent_txns(&["rx=7", "wy=1"])).0,
+        AnomalyClass::PhantomValue
+    );
+    let txns = concurrent_txns(&["ax=1", "ax=2", "rx=1,2", "rx=2"]);
+    assert_eq!(first_finding(&txns), (AnomalyClass::IncompatibleOrder, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "read-uncommitted");
+    let txns = concurrent_txns(&["fail ax=1", "ax=2", "rx=1,2"]);
+    let result = check_transactions(&txns, ReadCommitted);
     let classes: Vec<_> = result.findings.iter().map(|finding| finding.class).collect();
     assert!(classes.contains(&AnomalyClass::DirtyUpdate) && classes.contains(&AnomalyClass::G1a));
 }
 
 #[test]
 fn a_stale_read_is_serializable_and_not_strict_serializable() {
-    let txns = in_turn(&["ax=1", "rx=", "rx=1"]);
+    let txns = sequential_txns(&["ax=1", "rx=", "rx=1"]);
     assert!(holds(&txns, Serializable) && holds(&txns, StrongSessionSerializable));
-    assert_eq!(first(&txns), (AnomalyClass::GSingleRealtime, 2));
-    assert_eq!(standing(&txns), "strong-session-serializable");
-    let sentence = &checked(&txns, StrictSerializable).findings[0].sentence;
+    assert_eq!(first_finding(&txns), (AnomalyClass::GSingleRealtime, 2));
+    assert_eq!(strongest_satisfied_models(&txns), "strong-session-serializable");
+    let sentence = &check_transactions(&txns, StrictSerializable).findings[0].sentence;
     let said = "Client 1 on n2 read x as [] at 2.501 s, although the append of 1 by client 0 on n1 had completed at \
                 1.000 s. This is a stale read.";
     assert_eq!(sentence, said);
-    let registers = in_turn(&["wx=1", "wx=2", "rx=1"]);
+    let registers = sequential_txns(&["wx=1", "wx=2", "rx=1"]);
     assert!(holds(&registers, Serializable));
-    assert_eq!(first(&registers).0, AnomalyClass::GSingleRealtime);
+    assert_eq!(first_finding(&registers).0, AnomalyClass::GSingleRealtime);
     // An indeterminate transaction may take effect after its client gave up.
-    assert!(holds(&in_turn(&["info ax=1", "rx=", "rx=1"]), StrictSerializable));
+    assert!(holds(
+        &sequential_txns(&["info ax=1", "rx=", "rx=1"]),
+        StrictSerializable
+    ));
 }
 
 #[test]
 fn a_client_that_misses_its_own_write_breaks_its_session() {
-    let txns = by_clients(&[&["ax=1", "rx="], &["rx=1"]]);
+    let txns = txns_by_client(&[&["ax=1", "rx="], &["rx=1"]]);
     assert!(holds(&txns, Serializable));
     assert!(!holds(&txns, StrongSessionSnapshotIsolation) && !holds(&txns, StrongSnapshotIsolation));
-    let result = checked(&txns, StrongSessionSerializable);
+    let result = check_transactions(&txns, StrongSessionSerializable);
     assert_eq!(
         result.findings[0].class,
         AnomalyClass::GSingleProcess,
@@ -275,11 +323,14 @@ fn a_client_that_misses_its_own_write_breaks_its_session() {
 }
 
 #[test]
-fn every_class_of_cycle_has_its_kind_against_real_time() {
+fn every_cycle_class_has_realtime_variant() {
     // The last read shows that the first two transactions, which were sequential, were applied in the wrong order.
-    let found = |txns: &[Txn]| checked(txns, StrictSerializable).findings[0].class;
-    assert_eq!(found(&in_turn(&["ax=1", "ax=2", "rx=2,1"])), AnomalyClass::G0Realtime);
-    assert_eq!(found(&in_turn(&["rx=1", "ax=1"])), AnomalyClass::G1cRealtime);
+    let found = |txns: &[Txn]| check_transactions(txns, StrictSerializable).findings[0].class;
+    assert_eq!(
+        found(&sequential_txns(&["ax=1", "ax=2", "rx=2,1"])),
+        AnomalyClass::G0Realtime
+    );
+    assert_eq!(found(&sequential_txns(&["rx=1", "ax=1"])), AnomalyClass::G1cRealtime);
     // T0 misses T1, T1 misses T2, and T2 had ended before T0 began.
     let late = |process, began, ended, steps: &str| Txn {
         process,
@@ -299,7 +350,7 @@ fn every_class_of_cycle_has_its_kind_against_real_time() {
 
 #[test]
 fn each_part_of_a_history_gets_its_own_shortest_cycle() {
-    let txns = at_once(&[
+    let txns = concurrent_txns(&[
         "ax=1 ay=1",
         "rx=1 ry=",
         // Three transactions in a cycle, two of which form a shorter one.
@@ -307,7 +358,7 @@ fn each_part_of_a_history_gets_its_own_shortest_cycle() {
         "av=1 rw=1",
         "aw=1 ru=1 rv=",
     ]);
-    let result = checked(&txns, Serializable);
+    let result = check_transactions(&txns, Serializable);
     let found: Vec<_> = result
         .findings
         .iter()
@@ -322,16 +373,16 @@ fn each_part_of_a_history_gets_its_own_shortest_cycle() {
 
 /// Figure 2 of the Elle paper: T3 misses the 8 of T1, T2 sees it, and the 3 of T3 comes after what T2 saw.
 #[test]
-fn the_example_of_the_paper_is_read_skew() {
-    let txns = at_once(&[
+fn elle_paper_example_is_read_skew() {
+    let txns = concurrent_txns(&[
         "a253=1 a253=3 a253=4 a255=2 a255=3 a255=4 a255=5 a256=1 a256=2",
         "a255=8 r253=1,3,4",
         "a256=4 r255=2,3,4,5,8 r256=1,2,4 r253=1,3,4",
         "a250=10 r253=1,3,4 r255=2,3,4,5 a256=3",
     ]);
-    assert_eq!(first(&txns), (AnomalyClass::GSingle, 3));
-    assert_eq!(standing(&txns), "read-committed");
-    let sentence = &checked(&txns, Serializable).findings[0].sentence;
+    assert_eq!(first_finding(&txns), (AnomalyClass::GSingle, 3));
+    assert_eq!(strongest_satisfied_models(&txns), "read-committed");
+    let sentence = &check_transactions(&txns, Serializable).findings[0].sentence;
     assert!(
         sentence.contains("read \"255\" as [2 3 4 5], without the 8 that"),
         "{sentence}"
@@ -342,14 +393,14 @@ fn the_example_of_the_paper_is_read_skew() {
 /// read when the leader changed, FaunaDB did not see its own append, and Dgraph read one of two values written
 /// together, but not the other.
 #[test]
-fn the_case_studies_of_the_paper_are_checked_as_it_says() {
-    let tidb = at_once(&["a34=2", "a34=1", "r34=2,1 a36=5 a34=4", "a34=5", "r34=2,1,5,4"]);
-    assert_eq!(first(&tidb).0, AnomalyClass::GSingle);
-    let yugabyte = at_once(&["a3=837 r4=", "a4=885 r3=", "r3=837 r4=885"]);
-    assert_eq!(first(&yugabyte).0, AnomalyClass::G2Item);
-    let fauna = at_once(&["a0=6 r0="]);
-    assert_eq!(first(&fauna).0, AnomalyClass::Internal);
-    let dgraph = at_once(&["w2432=10 r2434=", "w2434=10 r2432=10", "r2432= r2434=10"]);
+fn elle_paper_case_studies_get_published_verdicts() {
+    let tidb = concurrent_txns(&["a34=2", "a34=1", "r34=2,1 a36=5 a34=4", "a34=5", "r34=2,1,5,4"]);
+    assert_eq!(first_finding(&tidb).0, AnomalyClass::GSingle);
+    let yugabyte = concurrent_txns(&["a3=837 r4=", "a4=885 r3=", "r3=837 r4=885"]);
+    assert_eq!(first_finding(&yugabyte).0, AnomalyClass::G2Item);
+    let fauna = concurrent_txns(&["a0=6 r0="]);
+    assert_eq!(first_finding(&fauna).0, AnomalyClass::Internal);
+    let dgraph = concurrent_txns(&["w2432=10 r2434=", "w2434=10 r2432=10", "r2432= r2434=10"]);
     assert!(!holds(&dgraph, Serializable));
 }
 
@@ -357,11 +408,11 @@ fn the_case_studies_of_the_paper_are_checked_as_it_says() {
 /// G-single in it.
 #[test]
 fn snapshot_isolation_can_be_violated_without_read_skew() {
-    let txns = in_turn(&["a9=2", "a8=1 r9=", "r6= r8= a9=5", "a6=2 r9=2"]);
+    let txns = sequential_txns(&["a9=2", "a8=1 r9=", "r6= r8= a9=5", "a6=2 r9=2"]);
     assert!(!holds(&txns, StrongSnapshotIsolation));
     assert!(!holds(&txns, Serializable));
-    let at_once = at_once(&["a9=2", "a8=1 r9=", "r6= r8= a9=5", "a6=2 r9=2"]);
-    let classes: Vec<_> = checked(&at_once, SnapshotIsolation)
+    let concurrent_txns = concurrent_txns(&["a9=2", "a8=1 r9=", "r6= r8= a9=5", "a6=2 r9=2"]);
+    let classes: Vec<_> = check_transactions(&concurrent_txns, SnapshotIsolation)
         .findings
         .iter()
         .map(|finding| finding.class)
@@ -370,10 +421,10 @@ fn snapshot_isolation_can_be_violated_without_read_skew() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn reports_malformed_transactions() {
     let error = |text: &str| {
         let options = Options::default();
-        check("list-append", &events(&at_once(&[text])), &options).expect_err("malformed")
+        check("list-append", &events(&concurrent_txns(&[text])), &options).expect_err("malformed")
     };
     let said = error("ax=1 ax=1").to_string();
     assert!(said.contains("a value that is written to this key only once"), "{said}");
@@ -399,7 +450,7 @@ fn what_cannot_be_read_is_named() {
 
 #[test]
 fn transactions_are_recognised_by_their_steps() {
-    let recognised = |strings: &[&str]| tribunal_checker::transactions::recognise(&events(&at_once(strings)));
+    let recognised = |strings: &[&str]| tribunal_checker::transactions::recognise(&events(&concurrent_txns(strings)));
     assert_eq!(recognised(&["ax=1", "rx=1"]), Some("list-append"));
     assert_eq!(recognised(&["wx=1", "rx=1"]), Some("rw-register"));
     assert_eq!(recognised(&["rx="]), None, "reads alone do not tell");
@@ -407,7 +458,7 @@ fn transactions_are_recognised_by_their_steps() {
 }
 
 #[test]
-fn knossos_steps_are_those_of_a_multi_register() {
+fn knossos_transactions_are_multi_register_operations() {
     let step = |function: &str| Value::List(vec![function.into(), ":x".into(), Value::Null]);
     let invoked = |functions: &[&str]| {
         Event::Invoke(Invocation {
@@ -438,19 +489,19 @@ fn read_committed_forbids_a_read_that_contradicts_the_transactions_own_writes() 
         "rx= rx=2 ax=2",
         "ax=2 rx=",
     ] {
-        let verdict = checked(&at_once(&[steps]), ReadCommitted);
+        let verdict = check_transactions(&concurrent_txns(&[steps]), ReadCommitted);
         assert_eq!(
             verdict.findings.first().map(|finding| finding.class),
             Some(AnomalyClass::Internal),
             "{steps}"
         );
         assert_ne!(
-            checked(&at_once(&[steps]), ReadUncommitted).outcome,
+            check_transactions(&concurrent_txns(&[steps]), ReadUncommitted).outcome,
             Outcome::Fail,
             "{steps}"
         );
     }
-    assert!(holds(&at_once(&["ax=1", "rx= ax=2 rx=1,2"]), ReadCommitted));
+    assert!(holds(&concurrent_txns(&["ax=1", "rx= ax=2 rx=1,2"]), ReadCommitted));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use Consistency::{MonotonicReads, MonotonicWrites, ReadYourWrites, Sequential, W
 
 const SESSIONS: [Consistency; 4] = [MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads];
 
-fn checked(history: &History, model: Consistency) -> HistoryVerdict {
+fn check_under_model(history: &History, model: Consistency) -> HistoryVerdict {
     let options = Options {
         consistency: Some(model),
         ..Options::default()
@@ -20,10 +20,10 @@ fn checked(history: &History, model: Consistency) -> HistoryVerdict {
 }
 
 /// Returns the violated guarantees.
-fn broken(history: &History) -> Vec<Consistency> {
+fn violated_guarantees(history: &History) -> Vec<Consistency> {
     SESSIONS
         .into_iter()
-        .filter(|model| checked(history, *model).outcome == Outcome::Fail)
+        .filter(|model| check_under_model(history, *model).outcome == Outcome::Fail)
         .collect()
 }
 
@@ -35,10 +35,13 @@ fn a_stale_read_is_sequentially_consistent_and_not_linearizable() {
         .write(0, "x", 2)
         .read(1, "x", 1)
         .read(1, "x", 2);
-    assert_eq!(checked(&history, Consistency::Linearizable).outcome, Outcome::Fail);
-    let verdict = checked(&history, Sequential);
+    assert_eq!(
+        check_under_model(&history, Consistency::Linearizable).outcome,
+        Outcome::Fail
+    );
+    let verdict = check_under_model(&history, Sequential);
     assert_eq!((verdict.outcome, verdict.certificates_verified), (Outcome::Pass, 1));
-    assert_eq!(broken(&history), []);
+    assert_eq!(violated_guarantees(&history), []);
 }
 
 #[test]
@@ -50,16 +53,16 @@ fn two_clients_that_miss_each_others_write_are_not_sequentially_consistent() {
         .read(0, "y", Value::Null)
         .write(1, "y", 2)
         .read(1, "x", Value::Null);
-    let verdict = checked(&history, Sequential);
+    let verdict = check_under_model(&history, Sequential);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     let finding = &verdict.findings[0];
     assert_eq!((finding.property.as_str(), finding.operations.len()), ("sequential", 4));
     assert_eq!(finding.operations[0].function, "write");
-    assert_eq!(broken(&history), []);
+    assert_eq!(violated_guarantees(&history), []);
 }
 
 #[test]
-fn each_guarantee_of_a_session_is_broken_by_itself() {
+fn each_session_guarantee_can_be_violated_alone() {
     let mut reads = History::default();
     reads
         .write(0, "x", 1)
@@ -68,8 +71,8 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
         .read(2, "x", 1)
         .read(3, "x", 1)
         .read(3, "x", 2);
-    assert_eq!(broken(&reads), [MonotonicReads]);
-    let finding = &checked(&reads, MonotonicReads).findings[0];
+    assert_eq!(violated_guarantees(&reads), [MonotonicReads]);
+    let finding = &check_under_model(&reads, MonotonicReads).findings[0];
     assert_eq!(finding.class, AnomalyClass::SessionGuarantee);
     assert!(
         finding
@@ -81,7 +84,7 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
 
     let mut own = History::default();
     own.write(0, "x", 1).read(0, "x", Value::Null);
-    assert_eq!(broken(&own), [ReadYourWrites]);
+    assert_eq!(violated_guarantees(&own), [ReadYourWrites]);
 
     let mut writes = History::default();
     writes
@@ -89,16 +92,16 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
         .write(0, "x", 2)
         .cas(1, "x", 2, 3, swapped())
         .cas(2, "x", 3, 4, swapped());
-    assert_eq!(broken(&writes), []);
+    assert_eq!(violated_guarantees(&writes), []);
     let mut writes = History::default();
     writes
         .cas(1, "x", 2, 1, swapped())
         .write(0, "x", 1_000)
         .write(0, "x", 2);
-    assert_eq!(broken(&writes), []);
+    assert_eq!(violated_guarantees(&writes), []);
     let mut writes = History::default();
     writes.cas(0, "x", 2, 1, swapped()).write(0, "x", 2);
-    assert_eq!(broken(&writes), [MonotonicWrites]);
+    assert_eq!(violated_guarantees(&writes), [MonotonicWrites]);
 
     let mut follow = History::default();
     follow
@@ -106,7 +109,11 @@ fn each_guarantee_of_a_session_is_broken_by_itself() {
         .cas(1, "x", 2, 1_000, swapped())
         .read(1, "x", 1_000)
         .write(1, "x", 2);
-    assert!(broken(&follow).contains(&WritesFollowReads), "{:?}", broken(&follow));
+    assert!(
+        violated_guarantees(&follow).contains(&WritesFollowReads),
+        "{:?}",
+        violated_guarantees(&follow)
+    );
 }
 
 #[test]
@@ -114,17 +121,17 @@ fn repeated_values_are_decided_by_a_search() {
     let mut twice = History::default();
     twice.write(0, "x", 1).write(1, "x", 1).write(1, "x", 2).read(0, "x", 1);
     for model in [Sequential, MonotonicReads] {
-        assert_eq!(checked(&twice, model).outcome, Outcome::Pass);
+        assert_eq!(check_under_model(&twice, model).outcome, Outcome::Pass);
     }
     twice.read(0, "x", Value::Null);
-    assert_eq!(checked(&twice, Sequential).outcome, Outcome::Fail);
-    let open = checked(&twice, MonotonicReads);
+    assert_eq!(check_under_model(&twice, Sequential).outcome, Outcome::Fail);
+    let open = check_under_model(&twice, MonotonicReads);
     assert_eq!(open.outcome, Outcome::Unknown);
     assert!(open.detail.contains("a value was written twice"), "{}", open.detail);
     let mut phantom = History::default();
     phantom.read(0, "x", 7);
     assert_eq!(
-        checked(&phantom, Sequential).findings[0].class,
+        check_under_model(&phantom, Sequential).findings[0].class,
         AnomalyClass::PhantomValue
     );
     let mut failed = History::default();
@@ -133,12 +140,12 @@ fn repeated_values_are_decided_by_a_search() {
         .fail(0)
         .read(1, "x", 7);
     assert_eq!(
-        checked(&failed, Sequential).findings[0].class,
+        check_under_model(&failed, Sequential).findings[0].class,
         AnomalyClass::FailedTookEffect
     );
     let mut silent = History::default();
     silent.write(0, "x", 1);
-    assert_eq!(checked(&silent, Sequential).outcome, Outcome::Vacuous);
+    assert_eq!(check_under_model(&silent, Sequential).outcome, Outcome::Vacuous);
 }
 
 /// The effect of one operation on one key.
@@ -152,7 +159,7 @@ struct Op {
 }
 
 /// Generates operations of a few clients on replicas that may lag; 0 stands for no value.
-fn small(draw: &mut Draw) -> Vec<Op> {
+fn generate_operations(draw: &mut Draw) -> Vec<Op> {
     let lag = [0, 30, 60][draw.below(3) as usize];
     let mut written: [Vec<i64>; 2] = [vec![0], vec![0]];
     let mut ops = Vec::new();
@@ -191,7 +198,7 @@ fn small(draw: &mut Draw) -> Vec<Op> {
     ops
 }
 
-fn recorded(ops: &[Op]) -> History {
+fn to_history(ops: &[Op]) -> History {
     let mut history = History::default();
     let value = |value: i64| (value != 0).then_some(value);
     for op in ops {
@@ -215,7 +222,7 @@ fn recorded(ops: &[Op]) -> History {
 }
 
 /// Returns whether some order that preserves the order of each client explains all certain operations.
-fn has_order(ops: &[Op], linearized: &mut Vec<usize>, held: [i64; 2]) -> bool {
+fn has_sequential_order(ops: &[Op], linearized: &mut Vec<usize>, held: [i64; 2]) -> bool {
     let left = |at: &usize| !linearized.contains(at);
     let waiting: Vec<usize> = (0..ops.len()).filter(left).collect();
     if waiting.iter().all(|at| !ops[*at].is_certain) {
@@ -236,14 +243,14 @@ fn has_order(ops: &[Op], linearized: &mut Vec<usize>, held: [i64; 2]) -> bool {
             after[op.key] = made;
         }
         linearized.push(at);
-        let found = has_order(ops, linearized, after);
+        let found = has_sequential_order(ops, linearized, after);
         linearized.pop();
         found
     })
 }
 
 /// Returns whether some order of each key's versions satisfies a guarantee for all pairs of operations of a client.
-fn has_versions(ops: &[Op], model: Consistency) -> bool {
+fn has_valid_version_order(ops: &[Op], model: Consistency) -> bool {
     (0..2).all(|key| {
         let of_key: Vec<&Op> = ops.iter().filter(|op| op.key == key).collect();
         // Indeterminate operations took effect if an operation that took effect saw their value.
@@ -299,19 +306,19 @@ fn has_versions(ops: &[Op], model: Consistency) -> bool {
                 }
             }
         }
-        orders(&versions).iter().any(|order| {
+        permutations(&versions).iter().any(|order| {
             let position: BTreeMap<i64, usize> = std::iter::once(0).chain(order.iter().copied()).zip(0..).collect();
             older.iter().all(|(one, other)| position[one] <= position[other])
         })
     })
 }
 
-fn orders(versions: &[i64]) -> Vec<Vec<i64>> {
+fn permutations(versions: &[i64]) -> Vec<Vec<i64>> {
     let Some((first, rest)) = versions.split_first() else {
         return vec![Vec::new()];
     };
     let mut all = Vec::new();
-    for order in orders(rest) {
+    for order in permutations(rest) {
         for at in 0..=order.len() {
             let mut order = order.clone();
             order.insert(at, *first);
@@ -322,17 +329,17 @@ fn orders(versions: &[i64]) -> Vec<Vec<i64>> {
 }
 
 #[test]
-fn the_verdict_is_that_of_trying_every_order() {
+fn weak_model_verdicts_match_brute_force() {
     let mut counts: BTreeMap<(Consistency, bool), usize> = BTreeMap::new();
     for seed in 0..crate::support::cases(3_000) {
-        let ops = small(&mut Draw::new(seed));
-        let history = recorded(&ops);
+        let ops = generate_operations(&mut Draw::new(seed));
+        let history = to_history(&ops);
         for model in SESSIONS.into_iter().chain([Sequential]) {
             let expected = match model {
-                Sequential => has_order(&ops, &mut Vec::new(), [0; 2]),
-                _ => has_versions(&ops, model),
+                Sequential => has_sequential_order(&ops, &mut Vec::new(), [0; 2]),
+                _ => has_valid_version_order(&ops, model),
             };
-            let verdict = checked(&history, model);
+            let verdict = check_under_model(&history, model);
             assert!(
                 !matches!(verdict.outcome, Outcome::Unknown | Outcome::Error),
                 "{}",
@@ -356,10 +363,10 @@ fn the_verdict_is_that_of_trying_every_order() {
 }
 
 #[test]
-fn a_failed_compare_counts_as_the_read_that_it_is() {
+fn failed_cas_counts_as_read() {
     let mut history = History::default();
     history.write(0, "x", 1).cas(0, "x", 9, 5, differs(Value::Null));
-    assert_eq!(broken(&history), [ReadYourWrites]);
+    assert_eq!(violated_guarantees(&history), [ReadYourWrites]);
 }
 
 /// With many keys, the read that contradicts a wrong order of two writes comes long after them.

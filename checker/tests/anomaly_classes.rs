@@ -15,7 +15,7 @@ use tribunal_history::{
 
 /// The defect of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
+enum StoreDefect {
     /// A kill of all nodes loses the end of the log.
     LostSuffix,
     /// An isolated leader continues to acknowledge writes, and drops them all when it is back.
@@ -27,7 +27,7 @@ enum Wrong {
 /// The values of the registers.
 type Store = BTreeMap<&'static str, Value>;
 
-struct Open {
+struct PendingOperation {
     key: &'static str,
     action: Action,
     output: Option<Value>,
@@ -40,7 +40,7 @@ enum Action {
     Cas(Option<i64>, i64),
 }
 
-fn act(store: &mut Store, key: &'static str, action: Action) -> Value {
+fn apply_action(store: &mut Store, key: &'static str, action: Action) -> Value {
     let now = store.get(key).cloned().unwrap_or_default();
     match action {
         Action::Read => now,
@@ -56,13 +56,13 @@ fn act(store: &mut Store, key: &'static str, action: Action) -> Value {
     }
 }
 
-fn nemesis(history: &mut History, wrong: Wrong, action: NemesisAction) {
+fn push_nemesis_event(history: &mut History, wrong: StoreDefect, action: NemesisAction) {
     let index = history.events.len() as u64;
     let all = || Select::Nodes {
         nodes: vec![NodeId(1), NodeId(2), NodeId(3)],
     };
     let (fault, nodes) = match wrong {
-        Wrong::LostSuffix => (Fault::Kill { select: all() }, vec![NodeId(1), NodeId(2), NodeId(3)]),
+        StoreDefect::LostSuffix => (Fault::Kill { select: all() }, vec![NodeId(1), NodeId(2), NodeId(3)]),
         _ => (
             Fault::Isolate {
                 select: Select::Leader { otherwise: NodeId(1) },
@@ -87,7 +87,7 @@ const KEYS: [&str; 3] = ["k0", "k1", "k2"];
 const CLIENTS: usize = 6;
 const OPERATIONS: usize = 400;
 
-fn history(wrong: Wrong, seed: u64) -> History {
+fn generate_history(wrong: StoreDefect, seed: u64) -> History {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut history = History::default();
     let mut store = Store::new();
@@ -95,7 +95,7 @@ fn history(wrong: Wrong, seed: u64) -> History {
     let mut past: Vec<Store> = vec![store.clone()];
     // The state of the first node while it is isolated.
     let mut apart: Option<Store> = None;
-    let mut clients: Vec<Option<Open>> = (0..CLIENTS).map(|_| None).collect();
+    let mut clients: Vec<Option<PendingOperation>> = (0..CLIENTS).map(|_| None).collect();
     let mut processes: Vec<u32> = (0..CLIENTS as u32).collect();
     let mut seen: Vec<BTreeMap<&'static str, i64>> = vec![BTreeMap::new(); CLIENTS];
     let mut late: Vec<(&'static str, Action)> = Vec::new();
@@ -108,8 +108,8 @@ fn history(wrong: Wrong, seed: u64) -> History {
     while begun < OPERATIONS || clients.iter().any(Option::is_some) {
         if phase == 0 && begun >= from {
             phase = 1;
-            nemesis(&mut history, wrong, NemesisAction::Start);
-            if wrong == Wrong::LostSuffix {
+            push_nemesis_event(&mut history, wrong, NemesisAction::Start);
+            if wrong == StoreDefect::LostSuffix {
                 let lost = rng.random_range(1..12).min(past.len() - 1);
                 past.truncate(past.len() - lost);
                 store = past[past.len() - 1].clone();
@@ -129,10 +129,10 @@ fn history(wrong: Wrong, seed: u64) -> History {
                 apart = Some(store.clone());
             }
         }
-        let ends = if wrong == Wrong::LostSuffix { from + 1 } else { to };
+        let ends = if wrong == StoreDefect::LostSuffix { from + 1 } else { to };
         if phase == 1 && begun >= ends {
             phase = 2;
-            nemesis(&mut history, wrong, NemesisAction::Stop);
+            push_nemesis_event(&mut history, wrong, NemesisAction::Stop);
             apart = None;
         }
         let index = rng.random_range(0..CLIENTS);
@@ -151,7 +151,7 @@ fn history(wrong: Wrong, seed: u64) -> History {
                     }
                 };
                 history.invoke(process, function, input);
-                clients[index] = Some(Open {
+                clients[index] = Some(PendingOperation {
                     key,
                     action,
                     output: None,
@@ -169,11 +169,12 @@ fn history(wrong: Wrong, seed: u64) -> History {
                     }
                     continue;
                 }
-                let is_apart = index % 3 == 0 && (wrong == Wrong::DeposedLeader || matches!(open.action, Action::Read));
+                let is_apart =
+                    index % 3 == 0 && (wrong == StoreDefect::DeposedLeader || matches!(open.action, Action::Read));
                 let output = match &mut apart {
-                    Some(apart) if is_apart => act(apart, open.key, open.action),
+                    Some(apart) if is_apart => apply_action(apart, open.key, open.action),
                     _ => {
-                        let output = act(&mut store, open.key, open.action);
+                        let output = apply_action(&mut store, open.key, open.action);
                         past.push(store.clone());
                         output
                     }
@@ -191,7 +192,7 @@ fn history(wrong: Wrong, seed: u64) -> History {
                 if let Some(shown) = shown {
                     seen[index].insert(open.key, shown);
                 }
-                clients[index] = Some(Open {
+                clients[index] = Some(PendingOperation {
                     output: Some(output),
                     ..open
                 });
@@ -203,7 +204,7 @@ fn history(wrong: Wrong, seed: u64) -> History {
         if rng.random_range(0..3) == 0
             && let Some((key, action)) = late.pop()
         {
-            act(&mut store, key, action);
+            apply_action(&mut store, key, action);
             past.push(store.clone());
         }
     }
@@ -211,10 +212,10 @@ fn history(wrong: Wrong, seed: u64) -> History {
 }
 
 /// Returns the findings over many seeds, after checking the properties that all findings must have.
-fn found(wrong: Wrong) -> Vec<Finding> {
+fn collect_findings(wrong: StoreDefect) -> Vec<Finding> {
     let mut found = Vec::new();
     for seed in 0..60 {
-        let history = history(wrong, seed);
+        let history = generate_history(wrong, seed);
         let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
         for finding in &verdict.findings {
             assert_eq!(verdict.outcome, Outcome::Fail);
@@ -239,8 +240,8 @@ fn count(found: &[Finding], class: AnomalyClass) -> usize {
 }
 
 #[test]
-fn what_a_kill_of_all_nodes_took_away_is_a_lost_write() {
-    let found = found(Wrong::LostSuffix);
+fn write_missing_after_killing_all_nodes_is_lost_write() {
+    let found = collect_findings(StoreDefect::LostSuffix);
     let lost = count(&found, AnomalyClass::LostWrite);
     assert!(lost * 10 > found.len() * 7, "{lost} of {}", found.len());
     for finding in &found {
@@ -249,8 +250,8 @@ fn what_a_kill_of_all_nodes_took_away_is_a_lost_write() {
 }
 
 #[test]
-fn what_a_deposed_leader_acknowledged_is_named() {
-    let found = found(Wrong::DeposedLeader);
+fn reports_write_acknowledged_by_deposed_leader() {
+    let found = collect_findings(StoreDefect::DeposedLeader);
     // Its own clients read the writes that it acknowledged, until it drops them.
     assert!(count(&found, AnomalyClass::LostWrite) > 0, "{}", found.len());
     assert!(count(&found, AnomalyClass::StaleRead) > 0, "{}", found.len());
@@ -260,8 +261,8 @@ fn what_a_deposed_leader_acknowledged_is_named() {
 }
 
 #[test]
-fn what_an_old_copy_answers_is_a_stale_read() {
-    let found = found(Wrong::StaleReads);
+fn read_from_outdated_replica_is_stale_read() {
+    let found = collect_findings(StoreDefect::StaleReads);
     assert_eq!(count(&found, AnomalyClass::StaleRead), found.len());
     for finding in &found {
         assert!(finding.context.contains("isolate n1"), "{finding:#?}");
@@ -271,14 +272,14 @@ fn what_an_old_copy_answers_is_a_stale_read() {
 /// An acknowledged write is lost by a kill; the value read afterwards was made from the previous value by an
 /// indeterminate request.
 #[test]
-fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
+fn lost_write_is_shown_by_update_of_previous_value() {
     let mut history = History::default();
     history
         .write(0, "k7", 1731)
         .cas(0, "k7", 1731, 2365, swapped())
         .write(1, "k7", 2166);
-    nemesis(&mut history, Wrong::LostSuffix, NemesisAction::Start);
-    nemesis(&mut history, Wrong::LostSuffix, NemesisAction::Stop);
+    push_nemesis_event(&mut history, StoreDefect::LostSuffix, NemesisAction::Start);
+    push_nemesis_event(&mut history, StoreDefect::LostSuffix, NemesisAction::Stop);
     history
         .invoke(3, "cas", cas("k7", 2365, 2401))
         .info(3)
@@ -299,7 +300,7 @@ fn a_lost_write_is_reported_through_what_was_made_from_the_value_before_it() {
 
 /// Two values were written concurrently, and each was seen after the other.
 #[test]
-fn two_values_seen_each_after_the_other_are_a_stale_read() {
+fn alternating_values_are_stale_read() {
     let mut history = History::default();
     history
         .invoke(0, "write", write("a", 1))
@@ -325,7 +326,7 @@ fn two_values_seen_each_after_the_other_are_a_stale_read() {
 }
 
 #[test]
-fn a_compare_that_failed_against_its_own_value_was_executed_twice() {
+fn cas_failing_on_its_own_value_is_duplicate_execution() {
     let mut history = History::default();
     history.write(0, "k4", 565);
     history.cas(14, "k4", 565, 566, differs(566));

@@ -18,7 +18,7 @@ fn rounds(optimised: u64) -> u64 {
     }
 }
 
-fn shape(draw: &mut Draw, wrong: Option<Planted>) -> Requests {
+fn random_workload(draw: &mut Draw, wrong: Option<Planted>) -> Requests {
     Requests {
         requests: 5 + draw.below(120) as usize,
         clients: 1 + draw.below(8) as usize,
@@ -29,7 +29,7 @@ fn shape(draw: &mut Draw, wrong: Option<Planted>) -> Requests {
     }
 }
 
-fn checked(events: &[Event]) -> HistoryVerdict {
+fn check_requests(events: &[Event]) -> HistoryVerdict {
     let options = Options {
         steps: 200_000,
         ..Options::default()
@@ -38,7 +38,7 @@ fn checked(events: &[Event]) -> HistoryVerdict {
 }
 
 /// Formats a history for failure messages.
-fn lines(events: &[Event]) -> String {
+fn format_history(events: &[Event]) -> String {
     let lines = events
         .iter()
         .map(|event| serde_json::to_string(event).expect("it can be written"));
@@ -46,20 +46,20 @@ fn lines(events: &[Event]) -> String {
 }
 
 #[test]
-fn what_the_model_allows_is_never_accused() {
+fn valid_etcd_histories_have_no_violations() {
     let mut draw = Draw::new(1);
     let mut open = 0;
     let rounds = crate::small::rounds();
     for round in 0..rounds {
-        let shape = shape(&mut draw, None);
+        let shape = random_workload(&mut draw, None);
         let (events, _) = requests(&shape);
-        let verdict = checked(&events);
+        let verdict = check_requests(&events);
         assert_ne!(
             verdict.outcome,
             Outcome::Fail,
             "round {round}, {shape:?}: {}\n{}",
             verdict.detail,
-            lines(&events)
+            format_history(&events)
         );
         open += u64::from(verdict.outcome == Outcome::Unknown);
     }
@@ -68,7 +68,7 @@ fn what_the_model_allows_is_never_accused() {
 }
 
 #[test]
-fn what_etcd_never_does_is_found_unless_the_history_cannot_tell() {
+fn finds_planted_violations_where_observable() {
     let mut draw = Draw::new(2);
     // By violation: the numbers of histories that were found, explained nevertheless, and left open.
     let mut counts: BTreeMap<Planted, [u64; 3]> = BTreeMap::new();
@@ -76,12 +76,12 @@ fn what_etcd_never_does_is_found_unless_the_history_cannot_tell() {
     let mut round = 0;
     while round < rounds {
         let planted = Planted::ALL[draw.below(6) as usize];
-        let (events, is_planted) = requests(&shape(&mut draw, Some(planted)));
+        let (events, is_planted) = requests(&random_workload(&mut draw, Some(planted)));
         if !is_planted {
             continue;
         }
         round += 1;
-        let index = match checked(&events).outcome {
+        let index = match check_requests(&events).outcome {
             Outcome::Fail => 0,
             Outcome::Pass | Outcome::Vacuous => 1,
             _ => 2,

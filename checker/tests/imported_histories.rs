@@ -12,7 +12,7 @@ fn open(text: &str) -> Result<Stream, String> {
     Stream::new(Path::new("x"), Cursor::new(text.as_bytes().to_vec())).map_err(|error| error.to_string())
 }
 
-fn checked_as(text: &str, specification: Option<&str>, consistency: Option<Consistency>) -> HistoryVerdict {
+fn check_as(text: &str, specification: Option<&str>, consistency: Option<Consistency>) -> HistoryVerdict {
     let mut stream = open(text).unwrap_or_else(|error| panic!("{error}: {text}"));
     let specification = specification.or(stream.specification()).expect("a specification");
     let options = Options {
@@ -23,15 +23,15 @@ fn checked_as(text: &str, specification: Option<&str>, consistency: Option<Consi
 }
 
 fn outcome(text: &str) -> Outcome {
-    checked_as(text, None, None).outcome
+    check_as(text, None, None).outcome
 }
 
-fn error(text: &str) -> String {
+fn error_message(text: &str) -> String {
     open(text).err().unwrap_or_else(|| panic!("it was accepted: {text}"))
 }
 
 /// Returns a table of operations that follow each other; a row is `operation,key,value,result`.
-fn table(rows: &[&str]) -> String {
+fn csv_table(rows: &[&str]) -> String {
     let rows = (1..)
         .zip(rows)
         .map(|(at, row)| format!("7,{row},{},{}\n", 2 * at, 2 * at + 1));
@@ -39,7 +39,7 @@ fn table(rows: &[&str]) -> String {
 }
 
 /// Returns Jepsen's rows for operations that follow each other: process, function, value, and value of the completion.
-fn rows(operations: &[(u32, &str, &str, &str)]) -> String {
+fn jepsen_rows(operations: &[(u32, &str, &str, &str)]) -> String {
     let both = operations.iter().flat_map(|(process, function, sent, returned)| {
         [("invoke", sent), ("ok", returned)]
             .map(|(kind, value)| format!("{{:process {process} :type :{kind} :f :{function} :value {value}}}\n"))
@@ -48,7 +48,7 @@ fn rows(operations: &[(u32, &str, &str, &str)]) -> String {
 }
 
 #[test]
-fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
+fn result_column_is_outcome_if_value_column_exists() {
     use Outcome::{Fail, Pass};
     for (rows, expected) in [
         (&["write,k,a,ok", "read,k,,Unavailable", "read,k,a,ok"][..], Pass),
@@ -70,9 +70,9 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
         (&["write,k,5,1", "write,k,503,503", "read,k,,5"], Fail),
         (&["write,k,a,ok", "read,k,,a"], Pass),
     ] {
-        assert_eq!(outcome(&table(rows)), expected, "{rows:?}");
+        assert_eq!(outcome(&csv_table(rows)), expected, "{rows:?}");
     }
-    let unclear = error(&table(&["write,k,a,ok", "read,k,,hiccup", "read,k,a,ok"]));
+    let unclear = error_message(&csv_table(&["write,k,a,ok", "read,k,,hiccup", "read,k,a,ok"]));
     assert!(
         unclear.starts_with("x:3:1:") && unclear.contains("result = \"?\""),
         "{unclear}"
@@ -80,10 +80,10 @@ fn a_result_is_an_outcome_where_the_value_has_its_own_column() {
 }
 
 #[test]
-fn an_unknown_outcome_is_named() {
-    let unknown = error(&table(&["write,k,1,gut", "write,k,2,gut", "read,k,1,ok"]));
+fn reports_unknown_outcome_word() {
+    let unknown = error_message(&csv_table(&["write,k,1,gut", "write,k,2,gut", "read,k,1,ok"]));
     assert!(unknown.starts_with("x:2:1: unknown outcome \"gut\""), "{unknown}");
-    let stream = open(&table(&["write,k,1,ok", "write,k,2,hiccup", "read,k,1,ok"])).unwrap();
+    let stream = open(&csv_table(&["write,k,1,ok", "write,k,2,hiccup", "read,k,1,ok"])).unwrap();
     assert!(
         stream.notes()[0].ends_with("what \"hiccup\" means for write, so it is read as info"),
         "{:?}",
@@ -92,18 +92,18 @@ fn an_unknown_outcome_is_named() {
 }
 
 #[test]
-fn a_row_without_the_key_that_others_have_is_named_unless_it_had_no_effect() {
-    let lacking = error(&table(&["write,k,1,ok", "write,,2,ok", "read,k,2,ok"]));
+fn rejects_row_without_key_unless_it_had_no_effect() {
+    let lacking = error_message(&csv_table(&["write,k,1,ok", "write,,2,ok", "read,k,2,ok"]));
     assert!(lacking.starts_with("x:3:1: this write has no key"), "{lacking}");
     assert_eq!(
-        outcome(&table(&["write,k,1,ok", "write,,2,fail", "read,k,1,ok"])),
+        outcome(&csv_table(&["write,k,1,ok", "write,,2,fail", "read,k,1,ok"])),
         Outcome::Pass
     );
 }
 
 #[test]
-fn a_client_that_continues_after_a_timeout_is_traced_back() {
-    let stream = open(&table(&["write,k,1,timeout", "write,k,2,timeout", "read,k,2,ok"])).unwrap();
+fn process_after_timeout_maps_to_original_client() {
+    let stream = open(&csv_table(&["write,k,1,timeout", "write,k,2,timeout", "read,k,2,ok"])).unwrap();
     assert_eq!(
         Vec::from_iter(stream.origins()),
         [8, 9].map(|new| (ProcessId(new), ProcessId(7)))
@@ -118,12 +118,7 @@ fn completions_with_late_indexes_are_an_excerpt() {
              {{:index {} :type :ok :process 1 :value [[:r :k [10 20 30]]]}}",
             first + 2
         );
-        Vec::from_iter(
-            checked_as(&text, None, None)
-                .findings
-                .iter()
-                .map(|finding| finding.class),
-        )
+        Vec::from_iter(check_as(&text, None, None).findings.iter().map(|finding| finding.class))
     };
     assert_eq!(classes(900, "ok"), []);
     assert_eq!(classes(900, "fail"), [AnomalyClass::G1a]);
@@ -139,7 +134,7 @@ fn final_reads_make_a_set_or_a_counter_eventually_consistent() {
     ] {
         let history = |last: &str| {
             let last = format!("{last} :final? true");
-            rows(&[
+            jepsen_rows(&[
                 (0, "add", added, added),
                 (1, "read", "nil", stale),
                 (1, "read", "nil :final? true", &last),
@@ -156,13 +151,13 @@ fn final_reads_make_a_set_or_a_counter_eventually_consistent() {
 
 #[test]
 fn the_other_workloads_of_maelstrom_are_recognized() {
-    let broadcast = |read| rows(&[(0, "broadcast", "3", "3"), (1, "read", "nil", read)]);
+    let broadcast = |read| jepsen_rows(&[(0, "broadcast", "3", "3"), (1, "read", "nil", read)]);
     assert_eq!(
         [outcome(&broadcast("[3]")), outcome(&broadcast("[3 4]"))],
         [Outcome::Pass, Outcome::Fail]
     );
     let kafka = |poll| {
-        rows(&[
+        jepsen_rows(&[
             (0, "send", "[[:send 1 8]]", "[[:send 1 [4 8]]]"),
             (1, "poll", "[[:poll]]", poll),
         ])
@@ -173,7 +168,11 @@ fn the_other_workloads_of_maelstrom_are_recognized() {
 
 #[test]
 fn a_duplicate_in_a_set_is_a_violation() {
-    let verdict = checked_as(&rows(&[(0, "add", "4", "4"), (1, "read", "nil", "[4 4]")]), None, None);
+    let verdict = check_as(
+        &jepsen_rows(&[(0, "add", "4", "4"), (1, "read", "nil", "[4 4]")]),
+        None,
+        None,
+    );
     let [finding] = verdict.findings.as_slice() else {
         panic!("{verdict:?}")
     };
@@ -191,18 +190,15 @@ fn a_duplicate_in_a_set_is_a_violation() {
 #[test]
 fn locks_may_be_named_by_their_values_and_may_return_tokens() {
     for [one, other] in [["\"a\"", "\"b\""], ["[:a 1]", "[:b 1]"]] {
-        let locks = |second| rows(&[(0, "acquire", one, one), (1, "acquire", second, second)]);
+        let locks = |second| jepsen_rows(&[(0, "acquire", one, one), (1, "acquire", second, second)]);
         assert_eq!(
-            checked_as(&locks(other), Some("named-mutex"), None).outcome,
+            check_as(&locks(other), Some("named-mutex"), None).outcome,
             Outcome::Pass
         );
-        assert_eq!(
-            checked_as(&locks(one), Some("named-mutex"), None).outcome,
-            Outcome::Fail
-        );
+        assert_eq!(check_as(&locks(one), Some("named-mutex"), None).outcome, Outcome::Fail);
     }
     let fenced = |function| {
-        rows(&[
+        jepsen_rows(&[
             (0, "acquire", ":q1", "{:token 5 :id :q1}"),
             (1, function, ":q2", "{:token 6 :id :q2}"),
         ])
@@ -215,7 +211,7 @@ fn locks_may_be_named_by_their_values_and_may_return_tokens() {
     assert_eq!(*open(retried).unwrap().guess(), Guess::Certain("mutex"));
 }
 
-fn porcupine(operations: &[(&str, &str)]) -> String {
+fn porcupine_history(operations: &[(&str, &str)]) -> String {
     let rows = (1..).zip(operations).map(|(at, (input, output))| {
         let call = 10 * at;
         let end = 10 * at + 5;
@@ -228,13 +224,13 @@ fn porcupine(operations: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn operations_of_porcupine_are_read_by_the_names_of_their_members() {
+fn imports_porcupine_operations_by_field_name() {
     for (put, get) in [("\"Put\"", "\"Get\""), ("1", "0")] {
         let input = |op: &str, value: &str| format!(r#""Op":{op},"Key":"k","Value":"{value}""#);
         let history = |second: &str, read: &str| {
             let empty = r#""Value":"","Err":"""#;
             let read = format!(r#""Value":"{read}","Err":"OK""#);
-            porcupine(&[
+            porcupine_history(&[
                 (&input(get, ""), empty),
                 (&input(put, "a"), empty),
                 (&input(put, "b"), second),
@@ -249,12 +245,12 @@ fn operations_of_porcupine_are_read_by_the_names_of_their_members() {
             Outcome::Pass
         );
     }
-    let numbered = error(&porcupine(&[(r#""Op":0,"Key":"k","Value":"a""#, "")]));
+    let numbered = error_message(&porcupine_history(&[(r#""Op":0,"Key":"k","Value":"a""#, "")]));
     assert!(numbered.starts_with("x:1:2: the function 0 has no name"), "{numbered}");
 }
 
 /// A read of a version in another session, in each notation; the last is that of an aborted write.
-fn sessions(version: u32) -> [String; 4] {
+fn session_histories(version: u32) -> [String; 4] {
     let json = r#"[[{"events":[{"Read":{"variable":1,"version":V}},{"Read":{"variable":2,"version":null}}],"committed":true}], [],
         [{"events":[{"Write":{"variable":1,"version":5}}],"committed":true},
          {"events":[{"Write":{"variable":1,"version":6}}],"committed":false}]]"#;
@@ -275,9 +271,9 @@ fn sessions_of_plume_and_dbcop_are_transactions_without_real_time() {
         (6, Some(AnomalyClass::G1a)),
         (7, Some(AnomalyClass::PhantomValue)),
     ] {
-        for text in sessions(version) {
+        for text in session_histories(version) {
             assert!(!open(&text).unwrap().has_real_time());
-            let verdict = checked_as(&text, None, Some(Consistency::StrongSessionSerializable));
+            let verdict = check_as(&text, None, Some(Consistency::StrongSessionSerializable));
             assert_eq!(
                 verdict.findings.first().map(|finding| finding.class),
                 expected,
@@ -286,14 +282,14 @@ fn sessions_of_plume_and_dbcop_are_transactions_without_real_time() {
             assert_eq!((verdict.operations, verdict.failed), (3, 1), "{text}");
         }
     }
-    assert!(error("w(1,1,0,0)\nw(1,2,0)").starts_with("x:2:1: expected r(key,value,session,transaction)"));
+    assert!(error_message("w(1,1,0,0)\nw(1,2,0)").starts_with("x:2:1: expected r(key,value,session,transaction)"));
 }
 
 #[test]
-fn a_damaged_file_is_read_or_rejected_with_its_name() {
+fn damaged_file_is_read_or_rejected_with_its_path() {
     let mut draw = Draw::new(8);
-    let operation = porcupine(&[(r#""Op":"get","Key":"k""#, r#""Value":1,"Found":true"#)]);
-    for text in sessions(5).into_iter().chain([operation]) {
+    let operation = porcupine_history(&[(r#""Op":"get","Key":"k""#, r#""Value":1,"Found":true"#)]);
+    for text in session_histories(5).into_iter().chain([operation]) {
         for _ in 0..200 {
             let mut bytes = text.clone().into_bytes();
             for _ in 0..=draw.below(3) {
