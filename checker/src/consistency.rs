@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_weaker_model_forbids_a_stronger_one_forbids_too() {
+    fn stronger_model_forbids_all_anomalies_of_weaker_model() {
         let classes = [
             AnomalyClass::G0,
             AnomalyClass::G1a,

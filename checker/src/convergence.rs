@@ -39,9 +39,9 @@ pub fn applies_to(specification: &str) -> bool {
 pub fn missing(specification: &str, events: &[Event]) -> usize {
     let Ok(operations) = pair(events) else { return 0 };
     match specification {
-        SET => maelstrom::unsettled_keys::<Set>(&operations),
-        COUNTER => maelstrom::unsettled_keys::<Counter>(&operations),
-        REGISTER => maelstrom::unsettled_keys::<Register>(&operations),
+        SET => maelstrom::count_unconverged_keys::<Set>(&operations),
+        COUNTER => maelstrom::count_unconverged_keys::<Counter>(&operations),
+        REGISTER => maelstrom::count_unconverged_keys::<Register>(&operations),
         TotalQueue::NAME => TotalQueue::missing(operations),
         _ => 0,
     }

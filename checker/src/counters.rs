@@ -12,12 +12,12 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::entries::read;
-use crate::explain::{Anomaly, capital, client, draw, seconds};
-use crate::objects::{check_by, check_paired};
+use crate::explain::{Anomaly, capitalize, client, draw, seconds};
+use crate::objects::{check_objects, check_paired_operations};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, reader, restore};
 use crate::spec::{Counter, Entry, Recorded as _};
-use crate::verdict::{CheckError, HistoryVerdict, Options, keys};
+use crate::verdict::{CheckError, HistoryVerdict, Options, format_key_count};
 
 /// Steps of the search unless linearizability was requested by name: in all, and for each operation.
 const STEPS: [u64; 2] = [1 << 21, 33];
@@ -37,13 +37,13 @@ pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdic
         .consistency
         .is_some_and(|model| model != Consistency::Linearizable)
     {
-        return check_by(reader::<Counter>(), events, options);
+        return check_objects(reader::<Counter>(), events, options);
     }
     let operations = pair(events)?;
-    let mut bounded = within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
+    let mut bounded = check_reads_within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
     let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
     let search = |steps| {
-        check_paired(
+        check_paired_operations(
             reader::<Counter>(),
             events,
             &operations,
@@ -82,18 +82,18 @@ pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdic
         }
     }
     bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
-    Ok(bounded.under(ConsistencyModel::CounterBounds))
+    Ok(bounded.for_model(ConsistencyModel::CounterBounds))
 }
 
 /// Checks only the bounds.
 pub(crate) fn check_bounds(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     Ok(
-        within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
-            .under(ConsistencyModel::CounterBounds),
+        check_reads_within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
+            .for_model(ConsistencyModel::CounterBounds),
     )
 }
 
-fn within_bounds(
+fn check_reads_within_bounds(
     events: &[Event],
     operations: &[Operation],
     model: ConsistencyModel,
@@ -110,12 +110,12 @@ fn within_bounds(
             .filter(|entry| entry.class().observed().is_some())
             .count(),
         engine: "bounds".to_owned(),
-        ..HistoryVerdict::counted(Counter::NAME, model.nearest(), operations)
+        ..HistoryVerdict::from_counts(Counter::NAME, model.nearest(), operations)
     };
     verdict.detail = verdict.counts();
     let violations = partitions
         .iter()
-        .filter_map(|partition| Some((partition, violation(partition, operations)?)));
+        .filter_map(|partition| Some((partition, first_out_of_bounds_read(partition, operations)?)));
     let violations: Vec<_> = violations.collect();
     let count = violations.len();
     for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
@@ -130,7 +130,10 @@ fn within_bounds(
             Outcome::Pass,
             "every read is within the bounds that the increments allow",
         ),
-        _ => verdict.conclude(Outcome::Fail, &format!("a read is out of bounds on {}", keys(count))),
+        _ => verdict.conclude(
+            Outcome::Fail,
+            &format!("a read is out of bounds on {}", format_key_count(count)),
+        ),
     }
     Ok(verdict)
 }
@@ -155,7 +158,7 @@ struct Sums {
 }
 
 /// Returns the first read that is out of bounds.
-fn violation(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
+fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
     let entries: Vec<Entry<Counter>> = partition.entries.iter().map(|entry| restore(entry)).collect();
     let only_grows = entries.iter().all(|entry| !matches!(entry.op, Op::Add(..0)));
     let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * entries.len());
@@ -272,12 +275,12 @@ fn describe(
         }
     };
     let operation = &operations[read.id];
-    let who = capital(&client(operation));
+    let who = capitalize(&client(operation));
     let at = seconds(operation.invoked_ns);
     Anomaly::new(
         class,
         shown,
         format!("{who} read {sum} from the counter at {at}, but {why}."),
     )
-    .proved(additions <= SHOWN_MAX)
+    .with_confirmation(additions <= SHOWN_MAX)
 }

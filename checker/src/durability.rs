@@ -45,10 +45,10 @@ pub struct Durability {
 /// Checks a history by the rule for its specification. Returns `None` if there is no such rule, or if the history has no
 /// successful final read.
 pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
-    let rule = rule(specification)?;
-    let phases = Phases::of(events)?;
+    let rule = loss_finder_for(specification)?;
+    let phases = RunPhases::of(events)?;
     let operations = pair(events).ok()?;
-    let Losses { due, lost, mut shown } = rule(&operations, phases)?;
+    let LostWrites { due, lost, mut shown } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
         (0, _) => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         (_, None) => (
@@ -81,7 +81,9 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     shown.sort_by_key(|anomaly| anomaly.shown.first().copied());
     let findings = shown.into_iter().take(FINDINGS_MAX).map(|anomaly| {
         let draw = |index: usize| labelled(&operations[index], label(&operations[index]));
-        anomaly.proved(true).finding(ID, events, operations.len(), draw)
+        anomaly
+            .with_confirmation(true)
+            .finding(ID, events, operations.len(), draw)
     });
     Some(Durability {
         findings: findings.collect(),
@@ -102,31 +104,31 @@ pub fn is_part_of(specification: &str) -> bool {
 
 /// Returns true if [`check`] would fail on these operations, which may differ from those in `events`.
 pub(crate) fn is_violated(specification: &str, events: &[Event], operations: &[Operation]) -> bool {
-    let losses = || rule(specification)?(operations, Phases::of(events)?);
+    let losses = || loss_finder_for(specification)?(operations, RunPhases::of(events)?);
     losses().is_some_and(|losses| !losses.shown.is_empty())
 }
 
 /// Finds the lost writes. Returns `None` if the history lacks the reads that this takes.
-type LossFinder = fn(&[Operation], Phases) -> Option<Losses>;
+type LossFinder = fn(&[Operation], RunPhases) -> Option<LostWrites>;
 
-fn rule(specification: &str) -> Option<LossFinder> {
+fn loss_finder_for(specification: &str) -> Option<LossFinder> {
     Some(match specification {
-        "bank" => bank,
-        "counter" => counter,
-        "list-append" | "set" => elements,
-        "register" => registers,
+        "bank" => find_lost_transfers,
+        "counter" => find_lost_additions,
+        "list-append" | "set" => find_lost_elements,
+        "register" => find_lost_register_writes,
         _ => return None,
     })
 }
 
 /// The phases of a run that matter here.
 #[derive(Clone, Copy)]
-struct Phases {
+struct RunPhases {
     heal: Seq,
     final_reads: Seq,
 }
 
-impl Phases {
+impl RunPhases {
     fn of(events: &[Event]) -> Option<Self> {
         let begin = |wanted: &dyn Fn(Phase) -> bool| {
             events.iter().find_map(|event| match event {
@@ -141,7 +143,7 @@ impl Phases {
     }
 
     /// Returns true if the final reads must show the effect of an operation.
-    fn is_due(self, operation: &Operation) -> bool {
+    fn must_be_in_final_reads(self, operation: &Operation) -> bool {
         operation.ending == Ending::Ok && operation.completed < Some(self.heal)
     }
 
@@ -155,7 +157,7 @@ impl Phases {
 
 /// The lost writes of a history.
 #[derive(Default)]
-struct Losses {
+struct LostWrites {
     /// The number of writes that must be present.
     due: usize,
     /// A lower bound on the number of lost writes.
@@ -165,20 +167,24 @@ struct Losses {
 }
 
 /// Checks sets and lists.
-fn elements(operations: &[Operation], phases: Phases) -> Option<Losses> {
+fn find_lost_elements(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
     // For each key: its last final read, and the elements that any final read shows.
     let mut present: HashMap<&Value, (usize, HashSet<&Value>)> = HashMap::new();
     for (index, read) in phases.final_reads(operations) {
-        for (key, list) in accesses(read, false) {
+        for (key, list) in element_accesses(read, false) {
             let (last, elements) = present.entry(key).or_default();
             *last = index;
             elements.extend(list.as_elements().unwrap_or_default());
         }
     }
-    let mut losses = Losses::default();
+    let mut losses = LostWrites::default();
     let mut reported = HashSet::new();
-    for (index, write) in operations.iter().enumerate().filter(|(_, write)| phases.is_due(write)) {
-        for (key, element) in accesses(write, true) {
+    for (index, write) in operations
+        .iter()
+        .enumerate()
+        .filter(|(_, write)| phases.must_be_in_final_reads(write))
+    {
+        for (key, element) in element_accesses(write, true) {
             let Some((read, elements)) = present.get(key) else {
                 continue;
             };
@@ -196,7 +202,7 @@ fn elements(operations: &[Operation], phases: Phases) -> Option<Losses> {
                 let sentence = format!(
                     "The element {element} was added to {object} by {}, but no node returned it at the end of \
                      the run. This is a lost write.",
-                    acknowledged(write)
+                    describe_acknowledgement(write)
                 );
                 let anomaly = Anomaly::new(AnomalyClass::LostWrite, [index, *read], sentence);
                 losses.shown.push(anomaly.on(Some(key).filter(|key| !key.is_null())));
@@ -207,7 +213,7 @@ fn elements(operations: &[Operation], phases: Phases) -> Option<Losses> {
 }
 
 /// Returns the keys that an operation writes or reads, each with the element that is added or the list that is read.
-fn accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)> {
+fn element_accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)> {
     let key = operation.input.get("key").unwrap_or(&Value::Null);
     match (operation.function.as_str(), writes) {
         ("add", true) => Vec::from_iter(operation.input.get("value").map(|element| (key, element))),
@@ -224,8 +230,8 @@ fn accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)> {
 
 /// Checks registers. Real time does not order the writes of different clients under every model, so a write counts as
 /// newer only than the value that its own client had seen.
-fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
-    let mut losses = Losses::default();
+fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
+    let mut losses = LostWrites::default();
     let mut last_seen = HashMap::new();
     let mut overwritten_by: HashMap<(&str, &Value), usize> = HashMap::new();
     let mut deleted = HashSet::new();
@@ -234,7 +240,7 @@ fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
         if matches!(operation.function.as_str(), "delete" | "remove") {
             deleted.insert(key);
         }
-        if !phases.is_due(operation) {
+        if !phases.must_be_in_final_reads(operation) {
             continue;
         }
         let has_written = operation.output.get("swapped").and_then(Value::as_bool) != Some(false);
@@ -269,7 +275,7 @@ fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
             "The value {} was written to {key} by {}, but at the end of the run {key} {held}, and no node \
              returned a newer one. This is a lost write.",
             operations[write].input.get("value").unwrap_or(&Value::Null),
-            acknowledged(&operations[write])
+            describe_acknowledgement(&operations[write])
         );
         losses.lost += 1;
         let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
@@ -279,10 +285,10 @@ fn registers(operations: &[Operation], phases: Phases) -> Option<Losses> {
 }
 
 /// Checks a counter.
-fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
+fn find_lost_additions(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
     let sums = phases.final_reads(operations);
     let (sum, read) = sums.map(|(at, read)| (read.output.as_int().unwrap_or(0), at)).max()?;
-    let mut losses = Losses::default();
+    let mut losses = LostWrites::default();
     let mut least = 0_i128;
     let mut largest = 1;
     let mut last = read;
@@ -290,7 +296,7 @@ fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
         let Some(delta) = add.input.get("value").and_then(Value::as_int) else {
             continue;
         };
-        if phases.is_due(add) {
+        if phases.must_be_in_final_reads(add) {
             losses.due += 1;
             least += i128::from(delta);
             largest = largest.max(delta.unsigned_abs());
@@ -313,7 +319,7 @@ fn counter(operations: &[Operation], phases: Phases) -> Option<Losses> {
 }
 
 /// Checks accounts against the balances that were read before the first transfer.
-fn bank(operations: &[Operation], phases: Phases) -> Option<Losses> {
+fn find_lost_transfers(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
     let transfers: Vec<Transfer> = operations.iter().filter_map(|one| Transfer::of(one, phases)).collect();
     let first = operations.iter().find(|operation| operation.function == "transfer");
     let is_opening = |read: &&Operation| {
@@ -321,20 +327,20 @@ fn bank(operations: &[Operation], phases: Phases) -> Option<Losses> {
             && read.function == "read"
             && first.is_none_or(|first| read.completed < Some(first.invoked))
     };
-    let opening = balances(operations.iter().find(is_opening)?)?;
+    let opening = parse_balances(operations.iter().find(is_opening)?)?;
     let accounts = transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
     let accounts: Vec<&String> = accounts.sorted().dedup().take(ACCOUNTS_MAX).collect();
     // Each account alone, and all from each one on: the workload moves money toward the later accounts, so that losses
     // add up instead of canceling out.
     let groups = (0..accounts.len()).flat_map(|at| [&accounts[at..=at], &accounts[at..]]);
     let groups: Vec<_> = groups.map(|group| (group, Inflow::of(group, &transfers))).collect();
-    let mut losses = Losses {
+    let mut losses = LostWrites {
         due: transfers.iter().filter(|transfer| transfer.is_due).count(),
-        ..Losses::default()
+        ..LostWrites::default()
     };
     let mut shown = None;
     for (index, read) in phases.final_reads(operations) {
-        let closing = balances(read)?;
+        let closing = parse_balances(read)?;
         let excesses = groups.iter().map(|(group, inflow)| {
             let sum =
                 |balances: &BTreeMap<String, i128>| group.iter().filter_map(|name| balances.get(*name)).sum::<i128>();
@@ -382,7 +388,7 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn of(operation: &Operation, phases: Phases) -> Option<Self> {
+    fn of(operation: &Operation, phases: RunPhases) -> Option<Self> {
         let value = operation
             .input
             .get("value")
@@ -391,7 +397,7 @@ impl Transfer {
             from: value.get("from")?.to_string(),
             to: value.get("to")?.to_string(),
             amount: value.get("amount")?.as_int()?.into(),
-            is_due: phases.is_due(operation),
+            is_due: phases.must_be_in_final_reads(operation),
         })
     }
 }
@@ -421,7 +427,7 @@ impl Inflow {
     }
 }
 
-fn balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
+fn parse_balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
     let mut balances = BTreeMap::new();
     for_each_balance(read, |name, balance| {
         balances.insert(name.to_string(), balance.unwrap_or(0).into());
@@ -431,7 +437,7 @@ fn balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
 }
 
 /// Names the client of a write and the time of its acknowledgement.
-fn acknowledged(write: &Operation) -> String {
+fn describe_acknowledgement(write: &Operation) -> String {
     let time = seconds(write.completed_ns.unwrap_or(write.invoked_ns));
     format!("{} and acknowledged at {time}", client(write))
 }

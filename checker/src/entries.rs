@@ -34,9 +34,9 @@ impl<S: Spec> Entries<S> {
 
 /// Reads the operations. Definite failures are read too, since a malformed one is still an error, and then left out.
 pub fn entries<S: Recorded>(operations: &[Operation]) -> Result<Entries<S>, ParseOperation> {
-    read_by(operations, &|operation| {
+    parse_entries_with(operations, &|operation| {
         let (op, ret) = S::parse(operation)?;
-        Ok(Read {
+        Ok(ParsedOperation {
             may_be_stale: S::may_be_stale(&op),
             follows: S::may_follow(operation),
             op,
@@ -47,9 +47,9 @@ pub fn entries<S: Recorded>(operations: &[Operation]) -> Result<Entries<S>, Pars
 
 /// Reads the operations with the reader of any specification.
 pub(crate) fn read(reader: &dyn Reader, operations: &[Operation]) -> Result<Entries<Erased>, ParseOperation> {
-    read_by(operations, &|operation| {
+    parse_entries_with(operations, &|operation| {
         let (op, ret) = reader.parse(operation)?;
-        Ok(Read {
+        Ok(ParsedOperation {
             may_be_stale: reader.may_be_stale(&op),
             follows: reader.may_follow(operation),
             op,
@@ -59,7 +59,7 @@ pub(crate) fn read(reader: &dyn Reader, operations: &[Operation]) -> Result<Entr
 }
 
 /// An operation as a specification reads it.
-struct Read<S: Spec> {
+struct ParsedOperation<S: Spec> {
     op: S::Op,
     ret: Option<S::Ret>,
     /// See [`Recorded::may_be_stale`].
@@ -68,11 +68,11 @@ struct Read<S: Spec> {
     follows: Option<S::Op>,
 }
 
-fn read_by<S: Spec>(
+fn parse_entries_with<S: Spec>(
     operations: &[Operation],
-    read: &(impl Fn(&Operation) -> Result<Read<S>, ParseOperation> + Sync),
+    read: &(impl Fn(&Operation) -> Result<ParsedOperation<S>, ParseOperation> + Sync),
 ) -> Result<Entries<S>, ParseOperation> {
-    let mut parts = by_parts(operations, |first, part| read_part(first, part, read)).into_iter();
+    let mut parts = by_parts(operations, |first, part| parse_chunk(first, part, read)).into_iter();
     let mut all = parts.next().unwrap_or_else(|| Ok(Entries::default()))?;
     for part in parts {
         let mut part = part?;
@@ -83,10 +83,10 @@ fn read_by<S: Spec>(
 }
 
 /// Reads a part of the operations, whose first one has the index `first`.
-fn read_part<S: Spec>(
+fn parse_chunk<S: Spec>(
     first: usize,
     part: &[Operation],
-    read: &impl Fn(&Operation) -> Result<Read<S>, ParseOperation>,
+    read: &impl Fn(&Operation) -> Result<ParsedOperation<S>, ParseOperation>,
 ) -> Result<Entries<S>, ParseOperation> {
     let mut entries = Vec::with_capacity(part.len());
     let mut failed = BTreeSet::new();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Event, FaultKind, NemesisAction};
 
-use crate::running::Greatest;
+use crate::running_extrema::PrefixMax;
 
 /// Returns the sequence numbers at which each matching fault started and stopped; `u64::MAX` if it never stopped.
 pub fn spans(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64, u64)> {
@@ -26,12 +26,12 @@ pub fn spans(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64,
 }
 
 /// A set of periods, given by sequence numbers.
-pub struct Periods(Greatest);
+pub struct Periods(PrefixMax);
 
 impl Periods {
     /// Indexes pairs of a start and an end.
     pub fn new(spans: Vec<(u64, u64)>) -> Self {
-        Self(Greatest::new(spans))
+        Self(PrefixMax::new(spans))
     }
 
     /// Returns true if a period overlaps the time between two sequence numbers.

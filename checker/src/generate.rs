@@ -192,10 +192,10 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                         store = past.clone();
                         is_planted = true;
                     }
-                    let ret = act(&mut store, &op);
+                    let ret = apply_to_store(&mut store, &op);
                     if is_due && is_read && shape.wrong == Wrong::Stale {
                         is_planted = true;
-                        return act(&mut past.clone(), &op);
+                        return apply_to_store(&mut past.clone(), &op);
                     }
                     ret
                 });
@@ -260,7 +260,7 @@ fn completion(seq: u64, process: ProcessId, ret: Option<&register::Ret>) -> Comp
 
 /// Returns the events of a register's history, as it would have been recorded.
 pub fn events(entries: &[Entry<Register>]) -> Vec<Event> {
-    recorded(entries.iter().map(|entry| (entry.clone(), None)))
+    register_events(entries.iter().map(|entry| (entry.clone(), None)))
 }
 
 /// Returns the events of [`revisions`], as a workload of registers would have recorded them.
@@ -285,11 +285,11 @@ pub fn events_with_revisions(entries: &[Entry<EtcdKv>]) -> Vec<Event> {
         entry.with((op, ret))
     };
     let revision = |entry: &Entry<EtcdKv>| entry.ret.as_ref()?.revision.map(|revision| Revision(revision as i64));
-    recorded(entries.iter().map(|entry| (as_register(entry), revision(entry))))
+    register_events(entries.iter().map(|entry| (as_register(entry), revision(entry))))
 }
 
 /// Returns the events of a register's operations, each by a client of its own, with the revisions of the responses.
-fn recorded(entries: impl Iterator<Item = (Entry<Register>, Option<Revision>)>) -> Vec<Event> {
+fn register_events(entries: impl Iterator<Item = (Entry<Register>, Option<Revision>)>) -> Vec<Event> {
     let mut events = Vec::new();
     for (process, (entry, revision)) in (0u32..).map(ProcessId).zip(entries) {
         let request = recorded_request(&entry.op);
@@ -308,7 +308,7 @@ fn recorded(entries: impl Iterator<Item = (Entry<Register>, Option<Revision>)>) 
 /// Objects by key.
 type Store<S> = BTreeMap<String, S>;
 
-fn act<S: Spec>(store: &mut Store<S>, op: &S::Op) -> S::Ret {
+fn apply_to_store<S: Spec>(store: &mut Store<S>, op: &S::Op) -> S::Ret {
     let key = S::partition(op).unwrap_or_default();
     if let Some(object) = store.get_mut(key) {
         return object.invoke(op);
@@ -361,9 +361,9 @@ impl Shape {
                         store = past.clone();
                         is_planted = true;
                     }
-                    let mut ret = act(&mut store, op);
+                    let mut ret = apply_to_store(&mut store, op);
                     if is_due && self.wrong == Wrong::Stale && S::class(op, Some(&ret)).is_read() {
-                        ret = act(&mut past.clone(), op);
+                        ret = apply_to_store(&mut past.clone(), op);
                         is_planted = true;
                     }
                     if is_indeterminate {

@@ -20,13 +20,13 @@ use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, if_any, labelled, seconds};
+use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
 use crate::requests::parse::Call;
 use crate::requests::{Format, History};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::etcd_kv::Refusal;
 use crate::spec::{Fields, ParseOperation};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 
 /// The name of the specification and of its property.
 pub const SPECIFICATION: &str = "lease";
@@ -56,7 +56,7 @@ struct Lease<'a> {
 
 /// The recorded form of the workload's requests on keys.
 const FORMAT: Format = Format {
-    parse: |operation| Ok(request(operation)),
+    parse: |operation| Ok(to_kv_request(operation)),
     describe,
 };
 
@@ -65,10 +65,10 @@ const FORMAT: Format = Format {
 /// # Errors
 /// Fails if the events contradict each other, an operation is unknown, or another model is requested.
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&[Consistency::Linearizable], SPECIFICATION, options)?;
+    ensure_supported_model(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let leases = leases(&operations)?;
-    let anomalies = anomalies(events, &operations, &leases, &beginnings(events))?;
+    let leases = group_by_lease(&operations)?;
+    let anomalies = anomalies(events, &operations, &leases, &lease_timer_resets(events))?;
     let draw = |id| labelled(&operations[id], describe(&operations[id]));
     let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
     let count = |is: &dyn Fn(&Lease, &Operation) -> bool| -> usize {
@@ -77,8 +77,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
             .map(|lease| lease.operations_where(|one| is(lease, one)).count())
             .sum()
     };
-    let renewals = count(&|_, one| one.function == "renew" && gives_time(one).is_some());
-    let ends = count(&|lease, one| lease.is_gone(one));
+    let renewals = count(&|_, one| one.function == "renew" && guaranteed_alive_until(one).is_some());
+    let ends = count(&|lease, one| lease.shows_lease_gone(one));
     let checked = count(&|_, one| one.ending == Ending::Ok && ["renew", "look"].contains(&one.function.as_str()));
     let tried = count(&|_, one| one.function == "renew");
     let seen = match ends {
@@ -103,8 +103,9 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     } else {
         (checked == 0).then(|| "no lease was renewed or read".to_owned())
     };
-    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
-    let mut verdict = counted.found("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
+    let counted = HistoryVerdict::from_counts(SPECIFICATION, Consistency::Linearizable, &operations);
+    let mut verdict =
+        counted.conclude_from_findings("clock", checked, anomalies.into_iter().map(finding).collect(), passed);
     if let Some(why) = untested.filter(|_| verdict.outcome != Outcome::Fail) {
         verdict.outcome = Outcome::Vacuous;
         verdict.detail = format!("{why}, so leases were not tested");
@@ -120,10 +121,10 @@ pub use check as judge;
 /// Measures sensitivity, on the operations of one lease at a time.
 pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
-    let all = leases(&operations)?;
-    let began = beginnings(events);
+    let all = group_by_lease(&operations)?;
+    let began = lease_timer_resets(events);
     let window = |at: usize| all[at].all.iter().map(|(_, one)| (*one).clone()).collect();
-    let is_violated = |window: &[Operation]| Ok(!anomalies(&[], window, &leases(window)?, &began)?.is_empty());
+    let is_violated = |window: &[Operation]| Ok(!anomalies(&[], window, &group_by_lease(window)?, &began)?.is_empty());
     let errors: [windows::Injection; 2] = [
         (Mutation::StaleRead, inject_stale_read),
         (Mutation::LostAcknowledgement, inject_lost_lease),
@@ -140,7 +141,9 @@ fn inject_stale_read(window: &mut [Operation]) -> Option<()> {
 
 /// Makes the store forget the lease after an acknowledged renewal.
 fn inject_lost_lease(window: &mut [Operation]) -> Option<()> {
-    let renewal = windows::find(window, |one| one.function == "renew" && gives_time(one).is_some())?;
+    let renewal = windows::find(window, |one| {
+        one.function == "renew" && guaranteed_alive_until(one).is_some()
+    })?;
     for later in window[renewal + 1..].iter_mut().filter(|one| one.ending == Ending::Ok) {
         match later.function.as_str() {
             "look" => later.output = false.into(),
@@ -152,7 +155,7 @@ fn inject_lost_lease(window: &mut [Operation]) -> Option<()> {
 }
 
 /// Groups the operations by lease. An id that is granted again begins a new lease.
-fn leases(operations: &[Operation]) -> Result<Vec<Lease<'_>>, ParseOperation> {
+fn group_by_lease(operations: &[Operation]) -> Result<Vec<Lease<'_>>, ParseOperation> {
     let (mut leases, mut newest): (Vec<Lease>, BTreeMap<i64, usize>) = Default::default();
     for (index, operation) in operations.iter().enumerate() {
         let Some(id) = lease_of(operation)? else { continue };
@@ -181,22 +184,25 @@ fn anomalies(
 ) -> Result<Vec<Anomaly>, CheckError> {
     let mut found: BTreeMap<AnomalyClass, Vec<LeaseViolation>> = BTreeMap::new();
     for lease in leases {
-        let early = lease.ended_early();
+        let early = lease.find_early_expiry();
         // The consequences of an early end are not reported again.
-        let back = lease.came_back().filter(|_| early.is_none());
+        let back = lease.find_resurrection().filter(|_| early.is_none());
         let twice = lease
             .predecessor
-            .and_then(|earlier| leases[earlier].granted_again(lease.all[0]));
+            .and_then(|earlier| leases[earlier].find_duplicate_grant(lease.all[0]));
         for (class, one) in [
-            (AnomalyClass::WrongAnswer, twice.or_else(|| lease.wrong_time()).or(back)),
+            (
+                AnomalyClass::WrongAnswer,
+                twice.or_else(|| lease.find_wrong_ttl()).or(back),
+            ),
             (AnomalyClass::LeaseEndedEarly, early),
-            (AnomalyClass::LeaseNeverEnded, lease.never_ended(began)),
+            (AnomalyClass::LeaseNeverEnded, lease.find_missed_expiry(began)),
         ] {
             found.entry(class).or_default().extend(one);
         }
     }
     let first = |(class, found): (AnomalyClass, Vec<LeaseViolation>)| {
-        let more = if_any(found.len().saturating_sub(1), |n| {
+        let more = phrase_if_nonzero(found.len().saturating_sub(1), |n| {
             format!(" The same happened to {n}.", n = plural(n, "other lease"))
         });
         let (_, shown, sentence) = found.into_iter().min()?;
@@ -225,7 +231,7 @@ fn anomalies(
 }
 
 /// Translates an operation to a request of the key-value API.
-fn request(operation: &Operation) -> Option<Call> {
+fn to_kv_request(operation: &Operation) -> Option<Call> {
     let key = operation.input.get("key")?.as_text()?;
     let lease = operation.input.get("lease").and_then(Value::as_int).unwrap_or(0);
     match operation.function.as_str() {
@@ -257,14 +263,14 @@ fn ttl_ns(operation: &Operation) -> Option<u64> {
 }
 
 /// Returns the time until which the lease certainly lives after this operation; `None` if it gives no time.
-fn gives_time(operation: &Operation) -> Option<u64> {
+fn guaranteed_alive_until(operation: &Operation) -> Option<u64> {
     let gives = operation.ending == Ending::Ok && ["grant", "renew"].contains(&operation.function.as_str());
     let ttl = ttl_ns(operation).filter(|ttl| gives && *ttl > 0)?;
     Some(operation.invoked_ns.saturating_add(ttl))
 }
 
 /// Returns when leaders or nodes started, or nodes resumed: then leases may get their full time again, or end late.
-fn beginnings(events: &[Event]) -> Vec<u64> {
+fn lease_timer_resets(events: &[Event]) -> Vec<u64> {
     let mut leader = None;
     let began = events.iter().filter_map(|event| match event {
         // The same leader in the same term has not started anew, unless a fault may have stalled it in between.
@@ -294,12 +300,12 @@ impl<'a> Lease<'a> {
     }
 
     /// Returns the operations on the lease that ended before `later` began.
-    fn before(&self, later: &Operation) -> impl Iterator<Item = (usize, &'a Operation)> {
+    fn operations_before(&self, later: &Operation) -> impl Iterator<Item = (usize, &'a Operation)> {
         self.operations_where(|one| one.completed.is_some_and(|end| end < later.invoked))
     }
 
     /// Returns true if an operation says that the lease is gone, or its key, which had certainly been attached.
-    fn is_gone(&self, operation: &Operation) -> bool {
+    fn shows_lease_gone(&self, operation: &Operation) -> bool {
         let attaches = |(_, one): (_, &Operation)| {
             one.function == "attach" && one.ending == Ending::Ok && one.input.get("key") == operation.input.get("key")
         };
@@ -309,13 +315,15 @@ impl<'a> Lease<'a> {
             ("attach" | "revoke", Ending::Fail) => {
                 operation.cause.as_ref().and_then(Refusal::of) == Some(Refusal::NoLease)
             }
-            ("look", Ending::Ok) => operation.output == Value::Bool(false) && self.before(operation).any(attaches),
+            ("look", Ending::Ok) => {
+                operation.output == Value::Bool(false) && self.operations_before(operation).any(attaches)
+            }
             _ => false,
         }
     }
 
     /// Returns true if an operation says that the lease exists.
-    fn is_there(operation: &Operation) -> bool {
+    fn shows_lease_alive(operation: &Operation) -> bool {
         operation.ending == Ending::Ok
             && match operation.function.as_str() {
                 "renew" => ttl_ns(operation).is_some_and(|ttl| ttl > 0),
@@ -329,14 +337,14 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds a second grant of this lease's id while the lease must still exist.
-    fn granted_again(&self, (index, grant): (usize, &Operation)) -> Option<LeaseViolation> {
+    fn find_duplicate_grant(&self, (index, grant): (usize, &Operation)) -> Option<LeaseViolation> {
         let end = grant.completed_ns?;
         let may_be_revoked = self
             .operations_where(|one| one.function == "revoke" && one.ending != Ending::Fail)
             .next()
             .is_some();
         let (given, _) = self
-            .operations_where(|one| gives_time(one) > Some(end))
+            .operations_where(|one| guaranteed_alive_until(one) > Some(end))
             .next()
             .filter(|_| !may_be_revoked)?;
         let sentence = format!(
@@ -350,7 +358,7 @@ impl<'a> Lease<'a> {
 
     /// Finds a grant of less time than was requested, or the first renewal whose response has another time to live than
     /// the lease. A store may grant more, as etcd does below its minimum.
-    fn wrong_time(&self) -> Option<LeaseViolation> {
+    fn find_wrong_ttl(&self) -> Option<LeaseViolation> {
         let ttl = |value: &Value| value.get("ttl").and_then(Value::as_int);
         let (index, grant) = self.all[0];
         if let Some((requested, granted)) = ttl(&grant.input).zip(ttl(&grant.output))
@@ -365,7 +373,7 @@ impl<'a> Lease<'a> {
             );
             return Some((end, vec![index], sentence));
         }
-        let is_wrong = |one: &Operation| gives_time(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
+        let is_wrong = |one: &Operation| guaranteed_alive_until(one).is_some() && ttl_ns(one) != Some(self.ttl_ns);
         let (index, renewed) = self.operations_where(is_wrong).next().filter(|_| self.ttl_ns > 0)?;
         let sentence = format!(
             "{} was renewed through {} at {}, but the response reported a TTL of {} s.",
@@ -378,17 +386,20 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first response that the lease is gone although its time is not over and no one can have revoked it.
-    fn ended_early(&self) -> Option<LeaseViolation> {
-        self.operations_where(|one| self.is_gone(one))
+    fn find_early_expiry(&self) -> Option<LeaseViolation> {
+        self.operations_where(|one| self.shows_lease_gone(one))
             .find_map(|(index, gone)| {
                 let end = gone.completed_ns?;
                 let mut revokes = self.operations_where(|one| one.function == "revoke" && one.ending != Ending::Fail);
                 if revokes.any(|(_, revoke)| Some(revoke.invoked) < gone.completed) {
                     return None;
                 }
-                let given = || self.before(gone).filter(|(_, one)| gives_time(one).is_some());
-                let (_, renewed) = given().max_by_key(|(_, one)| gives_time(one))?;
-                let until = gives_time(renewed).filter(|until| *until > end)?;
+                let given = || {
+                    self.operations_before(gone)
+                        .filter(|(_, one)| guaranteed_alive_until(one).is_some())
+                };
+                let (_, renewed) = given().max_by_key(|(_, one)| guaranteed_alive_until(one))?;
+                let until = guaranteed_alive_until(renewed).filter(|until| *until > end)?;
                 let shown = given().map(|(other, _)| other).tail(SHOWN_MAX).chain([index]).collect();
                 let how = if renewed.function == "grant" {
                     "granted"
@@ -409,11 +420,11 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first response that the lease or its key exists after a response that it is gone.
-    fn came_back(&self) -> Option<LeaseViolation> {
+    fn find_resurrection(&self) -> Option<LeaseViolation> {
         let (gone, said) = self
-            .operations_where(|one| self.is_gone(one))
+            .operations_where(|one| self.shows_lease_gone(one))
             .min_by_key(|(_, one)| one.completed)?;
-        self.operations_where(|one| Self::is_there(one) && said.completed < Some(one.invoked))
+        self.operations_where(|one| Self::shows_lease_alive(one) && said.completed < Some(one.invoked))
             .find_map(|(index, there)| {
                 let end = there.completed_ns?;
                 let how = match (said.function.as_str(), said.ending) {
@@ -438,27 +449,28 @@ impl<'a> Lease<'a> {
     }
 
     /// Finds the first response that the lease exists long after it had to end.
-    fn never_ended(&self, began: &[u64]) -> Option<LeaseViolation> {
-        self.operations_where(Self::is_there).find_map(|(index, there)| {
-            // A request that timed out may have arrived late and renewed the lease. One that failed had no effect.
-            let may_renew = |other: &Operation| other.function != "look" && other.ending != Ending::Fail;
-            let others = self.operations_where(|other| may_renew(other) && other.invoked < there.invoked);
-            let ends = others.map(|(_, other)| other.completed_ns.unwrap_or(other.invoked_ns));
-            let renewed = ends.max()?;
-            let until = began.partition_point(|time| *time < there.invoked_ns.saturating_add(NOTED_WITHIN_NS));
-            let last = until.checked_sub(1).map_or(0, |last| began[last]).max(renewed);
-            let over = last.saturating_add(self.ttl_ns).saturating_add(ENDS_WITHIN_NS);
-            (there.invoked_ns > over).then(|| {
-                let sentence = format!(
-                    "{} was last renewed at {}, but {} still had it at {}, long after it should have expired.",
-                    self.name(),
-                    seconds(renewed),
-                    there.node,
-                    seconds(there.invoked_ns)
-                );
-                (there.invoked_ns, vec![index], sentence)
+    fn find_missed_expiry(&self, began: &[u64]) -> Option<LeaseViolation> {
+        self.operations_where(Self::shows_lease_alive)
+            .find_map(|(index, there)| {
+                // A request that timed out may have arrived late and renewed the lease. One that failed had no effect.
+                let may_renew = |other: &Operation| other.function != "look" && other.ending != Ending::Fail;
+                let others = self.operations_where(|other| may_renew(other) && other.invoked < there.invoked);
+                let ends = others.map(|(_, other)| other.completed_ns.unwrap_or(other.invoked_ns));
+                let renewed = ends.max()?;
+                let until = began.partition_point(|time| *time < there.invoked_ns.saturating_add(NOTED_WITHIN_NS));
+                let last = until.checked_sub(1).map_or(0, |last| began[last]).max(renewed);
+                let over = last.saturating_add(self.ttl_ns).saturating_add(ENDS_WITHIN_NS);
+                (there.invoked_ns > over).then(|| {
+                    let sentence = format!(
+                        "{} was last renewed at {}, but {} still had it at {}, long after it should have expired.",
+                        self.name(),
+                        seconds(renewed),
+                        there.node,
+                        seconds(there.invoked_ns)
+                    );
+                    (there.invoked_ns, vec![index], sentence)
+                })
             })
-        })
     }
 }
 
@@ -490,7 +502,7 @@ mod tests {
     use super::*;
 
     /// Checks the history of one lease: begin and end of each request in milliseconds, function, input and output.
-    fn checked(steps: &[(u64, u64, &str, &str, &str)]) -> HistoryVerdict {
+    fn check_history(steps: &[(u64, u64, &str, &str, &str)]) -> HistoryVerdict {
         let mut events = Vec::new();
         for (index, (begin, end, function, input, output)) in steps.iter().enumerate() {
             let seq = index * 2;
@@ -526,10 +538,10 @@ mod tests {
     const RENEW: &str = r#"{"lease":5}"#;
 
     #[test]
-    fn a_lease_may_end_when_its_time_is_over_and_not_before() {
+    fn lease_may_expire_only_after_its_ttl() {
         let end = |at: u64| {
             let renewed = (1_500, 1_510, "renew", RENEW, r#"{"ttl":2}"#);
-            checked(&[GRANT, ATTACH, renewed, (at - 10, at, "look", LOOK, "false")])
+            check_history(&[GRANT, ATTACH, renewed, (at - 10, at, "look", LOOK, "false")])
         };
         assert_eq!(end(3_500).outcome, Outcome::Pass, "2 s after the renewal was sent");
         let early = end(3_000);
@@ -541,14 +553,14 @@ mod tests {
              0.5 s too early.";
         assert_eq!(early.findings[0].sentence, sentence);
         assert_eq!(early.findings[0].operations.len(), 3, "what gave it time, and its end");
-        let gone = checked(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);
+        let gone = check_history(&[GRANT, (1_000, 1_010, "renew", RENEW, r#"{"ttl":0}"#)]);
         assert_eq!(gone.outcome, Outcome::Fail, "the lease itself may be missing too");
     }
 
     #[test]
     fn a_revoked_lease_cannot_be_renewed() {
         let renewed = |ttl| {
-            checked(&[
+            check_history(&[
                 GRANT,
                 (100, 110, "revoke", RENEW, "null"),
                 (200, 210, "renew", RENEW, ttl),
@@ -557,14 +569,14 @@ mod tests {
         assert_eq!(renewed(r#"{"ttl":0}"#).outcome, Outcome::Pass);
         let sentence = "Lease 5 (TTL 2 s) was revoked through n2 at 0.110 s, but n2 renewed it at 0.210 s.";
         assert_eq!(renewed(r#"{"ttl":2}"#).detail, sentence);
-        assert_eq!(checked(&[GRANT]).outcome, Outcome::Vacuous);
+        assert_eq!(check_history(&[GRANT]).outcome, Outcome::Vacuous);
     }
 
     #[test]
-    fn a_key_that_was_perhaps_never_there_says_nothing() {
+    fn absent_key_that_was_never_attached_is_not_an_expiry() {
         let renewed = (500, 510, "renew", RENEW, r#"{"ttl":2}"#);
         assert_eq!(
-            checked(&[GRANT, renewed, (600, 610, "look", LOOK, "false")]).outcome,
+            check_history(&[GRANT, renewed, (600, 610, "look", LOOK, "false")]).outcome,
             Outcome::Pass
         );
     }
@@ -572,7 +584,7 @@ mod tests {
     #[test]
     fn only_a_possible_renewal_or_a_new_leader_extends_a_lease() {
         for (ending, term, is_violated) in [("fail", "2", true), ("info", "2", false), ("fail", "3", false)] {
-            let verdict = checked(&[
+            let verdict = check_history(&[
                 (0, 0, "leader", "2", ""),
                 GRANT,
                 ATTACH,
@@ -585,8 +597,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_left_alone_ends_some_time() {
-        let look = |at| checked(&[GRANT, ATTACH, (at, at + 1, "look", LOOK, "true")]);
+    fn unrenewed_lease_must_eventually_expire() {
+        let look = |at| check_history(&[GRANT, ATTACH, (at, at + 1, "look", LOOK, "true")]);
         assert_eq!(look(16_000).outcome, Outcome::Pass);
         let late = look(18_000);
         assert_eq!(

@@ -117,7 +117,7 @@ mod registry;
 pub mod requests;
 #[doc(hidden)]
 pub mod revisions;
-mod running;
+mod running_extrema;
 #[doc(hidden)]
 pub mod sensitivity;
 mod sets;

@@ -38,7 +38,7 @@ use tribunal_history::Value;
 use crate::budget::Budget;
 use crate::linearizability;
 use crate::linearizability::{Answer, Search, Wgl, brute, chain, elements, greedy, initial, queues, window, zones};
-use crate::running::Least;
+use crate::running_extrema::SuffixMin;
 use crate::spec::erased::{Entry, Partition, erase, restore};
 use crate::spec::{Class, Erased, Passage, Spec};
 
@@ -104,33 +104,34 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         budget: Budget::new(steps_max, Some(TIME_MAX.min(time_max)), u64::MAX),
     };
     let of_set = chain::decide(&Partition::new(None, recorded).entries).and_then(Result::err);
-    let few = of_set.or_else(|| without_unseen(&mut prover, recorded));
+    let few = of_set.or_else(|| shrink_queue_history(&mut prover, recorded));
     let recorded = few.as_deref().unwrap_or(recorded);
-    let in_part = drop_parts(&mut prover, recorded);
+    let in_part = drop_object_parts(&mut prover, recorded);
     let whole = in_part.as_deref().unwrap_or(recorded);
-    let fewer = without_differs(&mut prover, whole);
+    let fewer = drop_failed_comparisons(&mut prover, whole);
     let all = fewer.as_deref().unwrap_or(whole);
-    let part = around_the_end(&mut prover, all);
+    let part = illegal_suffix(&mut prover, all);
     let all = part.as_deref().unwrap_or(all);
-    let mut entries = cut(&mut prover, all).map_or_else(|| all.to_vec(), |end| prefix(all, end));
+    let mut entries =
+        shortest_illegal_prefix_end(&mut prover, all).map_or_else(|| all.to_vec(), |end| prefix(all, end));
     if values_are_known(&entries) {
         let strong = entries.clone();
         entries = weaken_all(&mut prover, entries);
         entries = drop_values(&mut prover, entries);
-        entries = weaken_most(&mut prover, entries);
+        entries = weaken_where_possible(&mut prover, entries);
         entries = drop_values(&mut prover, entries);
         entries = drop_reads(&mut prover, entries);
         entries = drop_values(&mut prover, entries);
         entries = restore_comparisons(&mut prover, entries, &strong);
-        entries = drop_hidden(&mut prover, entries);
+        entries = drop_overwritten_writes(&mut prover, entries);
     }
     if !values_are_known(&entries) {
-        entries = strings::drop_unseen(&mut prover, entries);
+        entries = strings::drop_unobserved_writes(&mut prover, entries);
         entries = strings::drop_tokens(&mut prover, entries);
-        let mut late = late::beginnings(&entries, LATE_LEAST).into_iter();
+        let mut late = late::late_starting_points(&entries, LATE_LEAST).into_iter();
         // A few operations explain more than a state does.
         if entries.len() > READABLE
-            && let Some(late) = late.find(|late| late.start == fresh || prover.illegal(&late.entries))
+            && let Some(late) = late.find(|late| late.start == fresh || prover.proves_illegal(&late.entries))
         {
             prover.start = late.start;
             entries = late.entries;
@@ -168,7 +169,7 @@ struct Prover {
 
 impl Prover {
     /// Returns whether `entries` are proved to be illegal. An undecided search counts as no.
-    fn illegal(&mut self, entries: &[Entry]) -> bool {
+    fn proves_illegal(&mut self, entries: &[Entry]) -> bool {
         // Copying and indexing an entry costs about as much as this many steps.
         let indexing = 8 * entries.len() as u64;
         let left = self.steps_max.saturating_sub(self.steps.saturating_add(indexing));
@@ -197,9 +198,9 @@ impl Prover {
     }
 
     /// Returns what `build` makes of the fewest `items` from which it makes an illegal history, or of all of them.
-    fn smallest<T: Clone>(&mut self, items: Vec<T>, build: impl Fn(&[T]) -> Vec<Entry>) -> Vec<Entry> {
+    fn smallest_illegal_subset<T: Clone>(&mut self, items: Vec<T>, build: impl Fn(&[T]) -> Vec<Entry>) -> Vec<Entry> {
         let kept = smallest(items, |fewer| {
-            (self.steps < self.steps_max).then(|| self.illegal(&build(fewer)))
+            (self.steps < self.steps_max).then(|| self.proves_illegal(&build(fewer)))
         });
         build(&kept)
     }
@@ -231,7 +232,7 @@ pub fn smallest<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> Opti
 
 /// Returns the operations on as few values of a queue as possible, without the indeterminate dequeues, if they are still
 /// illegal. Those can only have taken values that were not seen to come out, which are removed with them.
-fn without_unseen(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn shrink_queue_history(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     let passages = entries
         .iter()
         .map(|entry| Erased::passage(&entry.op, entry.ret.as_ref()));
@@ -261,12 +262,13 @@ fn without_unseen(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> 
     let seen = surplus.iter().filter(|(_, more)| **more >= 0).map(|(value, _)| *value);
     let repeated = surplus.iter().find(|(_, more)| **more > 0).map(|(value, _)| *value);
     let values = repeated.map_or_else(|| seen.collect(), |value| vec![value]);
-    (passages.contains(&Passage::OutUnseen) && prover.illegal(&only(&values))).then(|| prover.smallest(values, only))
+    (passages.contains(&Passage::OutUnseen) && prover.proves_illegal(&only(&values)))
+        .then(|| prover.smallest_illegal_subset(values, only))
 }
 
 /// Step 1. Returns the completion that ends the shortest illegal prefix; every longer prefix is illegal too. None if no
 /// operation is required.
-fn cut(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
+fn shortest_illegal_prefix_end(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
     let mut ends: Vec<u64> = entries.iter().filter_map(|entry| entry.end).collect();
     ends.sort_unstable();
     let mut low = 0;
@@ -274,7 +276,7 @@ fn cut(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
     // Invariant: the prefix of all ends before `high` is illegal; that of `low` is not known to be.
     while low + 1 < high {
         let middle = low.midpoint(high);
-        if prover.illegal(&prefix(entries, ends[middle - 1])) {
+        if prover.proves_illegal(&prefix(entries, ends[middle - 1])) {
             high = middle;
         } else {
             low = middle;
@@ -309,18 +311,18 @@ fn values_are_known(entries: &[Entry]) -> bool {
 }
 
 /// Returns the entries without those of [`Class::Differs`], if they are still illegal.
-fn without_differs(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn drop_failed_comparisons(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     let differs = |entry: &Entry| matches!(entry.class(), Class::Differs(_));
     if !entries.iter().any(differs) {
         return None;
     }
     let fewer: Vec<Entry> = entries.iter().filter(|entry| !differs(entry)).cloned().collect();
-    prover.illegal(&fewer).then_some(fewer)
+    prover.proves_illegal(&fewer).then_some(fewer)
 }
 
 /// Returns an illegal part that begins with a write, if one is found. Where values are known, steps 1 to 3 find smaller
 /// ones.
-fn around_the_end(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn illegal_suffix(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     if values_are_known(entries) {
         return None;
     }
@@ -335,7 +337,7 @@ fn around_the_end(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> 
 }
 
 /// Returns the weaker form of an entry, if it has one.
-fn weaker(entry: &Entry) -> Option<Entry> {
+fn weakened_entry(entry: &Entry) -> Option<Entry> {
     Erased::weaken(&entry.op, entry.ret.as_ref()).map(|weak| entry.with(weak))
 }
 
@@ -343,17 +345,20 @@ fn weaker(entry: &Entry) -> Option<Entry> {
 fn weaken_all(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     let weak: Vec<Entry> = entries
         .iter()
-        .map(|entry| weaker(entry).unwrap_or_else(|| entry.clone()))
+        .map(|entry| weakened_entry(entry).unwrap_or_else(|| entry.clone()))
         .collect();
-    if prover.illegal(&weak) { weak } else { entries }
+    if prover.proves_illegal(&weak) { weak } else { entries }
 }
 
 /// Step 2, for all entries but the fewest that must keep their comparison.
-fn weaken_most(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    let can = entries.iter().positions(|entry| weaker(entry).is_some()).collect();
-    prover.smallest(can, |strong| {
+fn weaken_where_possible(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+    let can = entries
+        .iter()
+        .positions(|entry| weakened_entry(entry).is_some())
+        .collect();
+    prover.smallest_illegal_subset(can, |strong| {
         let entries = entries.iter().enumerate();
-        let entries = entries.map(|(index, entry)| match weaker(entry) {
+        let entries = entries.map(|(index, entry)| match weakened_entry(entry) {
             Some(weak) if strong.binary_search(&index).is_err() => weak,
             _ => entry.clone(),
         });
@@ -366,11 +371,11 @@ fn drop_values(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     let named = |class: Class| [class.observed().cloned(), class.made().cloned()];
     let values = entries.iter().map(Entry::class).flat_map(named).flatten();
     let values = values.unique().collect();
-    prover.smallest(values, |kept| with_values(&entries, kept.iter().collect()))
+    prover.smallest_illegal_subset(values, |kept| restrict_to_values(&entries, kept.iter().collect()))
 }
 
 /// Returns the operations on the `kept` values, without values that a compare-and-set made from a dropped one.
-fn with_values(entries: &[Entry], mut kept: BTreeSet<&Value>) -> Vec<Entry> {
+fn restrict_to_values(entries: &[Entry], mut kept: BTreeSet<&Value>) -> Vec<Entry> {
     let classes: Vec<Class> = entries.iter().map(Entry::class).collect();
     // A value that a compare-and-set made from a dropped value is dropped as well, and so on.
     loop {
@@ -398,12 +403,12 @@ fn with_values(entries: &[Entry], mut kept: BTreeSet<&Value>) -> Vec<Entry> {
 /// Step 4.
 fn drop_reads(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
-    without_some(prover, entries, reads)
+    drop_removable_entries(prover, entries, reads)
 }
 
 /// Returns the entries with as few as possible of those at the indexes in `can_go`, which are in order.
-fn without_some(prover: &mut Prover, entries: Vec<Entry>, can_go: Vec<usize>) -> Vec<Entry> {
-    prover.smallest(can_go.clone(), |kept| {
+fn drop_removable_entries(prover: &mut Prover, entries: Vec<Entry>, can_go: Vec<usize>) -> Vec<Entry> {
+    prover.smallest_illegal_subset(can_go.clone(), |kept| {
         let stays = |index: &usize| kept.binary_search(index).is_ok() || can_go.binary_search(index).is_err();
         let stay = (0..entries.len()).filter(stays);
         stay.map(|index| entries[index].clone()).collect()
@@ -428,13 +433,17 @@ fn restore_comparisons(prover: &mut Prover, entries: Vec<Entry>, strong: &[Entry
             _ => original.clone(),
         })
         .collect();
-    if prover.illegal(&restored) { restored } else { entries }
+    if prover.proves_illegal(&restored) {
+        restored
+    } else {
+        entries
+    }
 }
 
 /// Step 6. A write is hidden if another one that took effect began after its end and ended before any read of its value
 /// began, not counting reads that ended before the write began. The last write of a value stays, to show where it came
 /// from.
-fn drop_hidden(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn drop_overwritten_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     let end = |entry: &Entry| entry.end.unwrap_or(u64::MAX);
     let classes: Vec<Class> = entries.iter().map(Entry::class).collect();
     let mut makers: Vec<(u64, u64)> = Vec::new();
@@ -451,8 +460,8 @@ fn drop_hidden(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
         }
     }
     // Comparing every write with every other would take minutes where a hundred thousand writes share a few values.
-    let makers = Least::new(makers);
-    let finders = BTreeMap::from_iter(finders.into_iter().map(|(value, all)| (value, Least::new(all))));
+    let makers = SuffixMin::new(makers);
+    let finders = BTreeMap::from_iter(finders.into_iter().map(|(value, all)| (value, SuffixMin::new(all))));
     let is_hidden = |index: &usize| {
         let (entry, Class::Write(value)) = (&entries[*index], &classes[*index]) else {
             return false;
@@ -462,11 +471,11 @@ fn drop_hidden(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
         first_found == u64::MAX || !is_last && makers.after(end(entry)) < first_found
     };
     let hidden = (0..entries.len()).filter(is_hidden).collect();
-    without_some(prover, entries, hidden)
+    drop_removable_entries(prover, entries, hidden)
 }
 
 /// Restricts the entries to as few parts of the object as possible; none if it does not consist of several parts.
-fn drop_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn drop_object_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     let parts: BTreeSet<Value> = entries
         .iter()
         .flat_map(|entry| Erased::parts(&entry.op, entry.ret.as_ref()))
@@ -484,7 +493,7 @@ fn drop_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
     let kept = smallest(parts.into_iter().collect(), |kept| {
         (prover.steps < prover.steps_max).then(|| {
             let fewer = within(left.as_deref().unwrap_or(entries), kept);
-            let is_illegal = prover.illegal(&fewer);
+            let is_illegal = prover.proves_illegal(&fewer);
             if is_illegal {
                 left = Some(fewer);
             }
@@ -499,7 +508,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_failure_needs_is_left() {
+    fn shrinking_keeps_only_items_needed_to_fail() {
         let needs = |needed: &'static [u32]| move |part: &[u32]| Some(needed.iter().all(|item| part.contains(item)));
         let all: Vec<u32> = (0..100).collect();
         assert_eq!(smallest(all.clone(), needs(&[7, 8, 63])), [7, 8, 63]);

@@ -12,27 +12,31 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency::{self, Linearizable};
 use crate::entries::{Entries, entries, read};
-use crate::explain::{self, ErasedCase, if_any};
+use crate::explain::{self, ErasedCase, phrase_if_nonzero};
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::linearizability::{HardSpot, Partition};
 use crate::minimise::{Minimal, minimise_erased};
 use crate::sort::sort_by_number;
 use crate::spec::erased::{self, Reader, erase};
 use crate::spec::{CasRegister, Erased, Kv, ParseOperation, Recorded, Register, Spec};
-use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, keys, only};
+use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, ensure_supported_model, format_key_count};
 use crate::weaker;
 
 /// Checks a history of objects against linearizability or a weaker model.
-pub(crate) fn check_by(reader: &dyn Reader, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_objects(
+    reader: &dyn Reader,
+    events: &[Event],
+    options: &Options,
+) -> Result<HistoryVerdict, CheckError> {
     if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
         return weaker::check(reader, model, events, options);
     }
-    only(&Consistency::OF_OBJECTS, reader.name(), options)?;
-    check_paired(reader, events, &pair(events)?, options)
+    ensure_supported_model(&Consistency::OF_OBJECTS, reader.name(), options)?;
+    check_paired_operations(reader, events, &pair(events)?, options)
 }
 
 /// Checks linearizability, given the `operations` that were paired from `events`.
-pub(crate) fn check_paired(
+pub(crate) fn check_paired_operations(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
@@ -47,34 +51,34 @@ pub(crate) fn check_paired(
         }
     };
 
-    let mut verdict = explained(reader, events, operations, options, &checked, &clock, &minimise_erased);
+    let mut verdict = verdict_with_findings(reader, events, operations, options, &checked, &clock, &minimise_erased);
     weaker::ties::check(reader, events, operations, &clock, &mut verdict)?;
     Ok(verdict)
 }
 
 /// Shrinks the operations on one object that is not linearizable, within a number of steps and a time limit.
-pub(crate) type Minimise<'a> = dyn Fn(&[erased::Entry], u64, Duration) -> Minimal<Erased> + 'a;
+pub(crate) type MinimiseFn<'a> = dyn Fn(&[erased::Entry], u64, Duration) -> Minimal<Erased> + 'a;
 
 /// Turns decisions into a verdict, with a finding for each object that is not linearizable.
-pub(crate) fn explained(
+pub(crate) fn verdict_with_findings(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
     options: &Options,
     checked: &ObjectDecisions,
     clock: &Budget,
-    minimise: &Minimise<'_>,
+    minimise: &MinimiseFn<'_>,
 ) -> HistoryVerdict {
     let mut verdict = HistoryVerdict {
         partitions: checked.objects.len(),
         reads: checked.reads,
         steps: checked.steps,
         engine: checked.engines.iter().join(", "),
-        ..HistoryVerdict::counted(reader.name(), Linearizable, operations)
+        ..HistoryVerdict::from_counts(reader.name(), Linearizable, operations)
     };
     let mut errors: Vec<String> = Vec::new();
     let mut open: Vec<String> = Vec::new();
-    let mut illegal: Vec<&Object> = Vec::new();
+    let mut illegal: Vec<&ObjectDecision> = Vec::new();
     for object in &checked.objects {
         match &object.decision {
             // Only a replay makes this decision.
@@ -85,7 +89,7 @@ pub(crate) fn explained(
                 limit,
                 steps,
                 hard_spot,
-            } => open.push(object.undecided(reader, operations, *limit, *steps, hard_spot)),
+            } => open.push(object.describe_undecided(reader, operations, *limit, *steps, hard_spot)),
         }
     }
     let shown = illegal.len().min(options.findings_max);
@@ -124,14 +128,14 @@ pub(crate) fn explained(
 
 /// The decisions on a history, before they are explained.
 pub(crate) struct ObjectDecisions {
-    objects: Vec<Object>,
+    objects: Vec<ObjectDecision>,
     /// Operations that succeeded and observed a value.
     reads: usize,
     engines: BTreeSet<Engine>,
     steps: u64,
 }
 
-struct Object {
+struct ObjectDecision {
     key: Option<String>,
     decision: Decision,
     /// Its operations in order of invocation; empty if the object is linearizable.
@@ -140,13 +144,13 @@ struct Object {
 
 /// Specifications with compiled code of their own for reading and deciding, since people have long histories of them:
 /// by the common code, a million operations take 1.4 to 1.7 times as long.
-static COMPILED: [(fn() -> TypeId, Decide); 3] = [
+static COMPILED: [(fn() -> TypeId, DecideFn); 3] = [
     (TypeId::of::<Register>, decide_as::<Register>),
     (TypeId::of::<CasRegister>, decide_as::<CasRegister>),
     (TypeId::of::<Kv>, decide_as::<Kv>),
 ];
 
-type Decide = fn(&[Operation], Budget) -> Result<ObjectDecisions, ParseOperation>;
+type DecideFn = fn(&[Operation], Budget) -> Result<ObjectDecisions, ParseOperation>;
 
 fn decide_as<S: Recorded>(operations: &[Operation], budget: Budget) -> Result<ObjectDecisions, ParseOperation> {
     Ok(ObjectDecisions::new(
@@ -174,7 +178,7 @@ impl ObjectDecisions {
         let objects = partitions
             .into_iter()
             .zip(decisions)
-            .map(|(partition, decision)| Object {
+            .map(|(partition, decision)| ObjectDecision {
                 key: partition.key,
                 entries: match decision {
                     Decision::Linearizable(_) => Vec::new(),
@@ -191,13 +195,13 @@ impl ObjectDecisions {
     }
 }
 
-impl Object {
+impl ObjectDecision {
     fn name(&self) -> &str {
         self.key.as_deref().unwrap_or("the object")
     }
 
     /// Describes why the object is undecided: the hard spot, the steps spent, and the limit to raise.
-    fn undecided(
+    fn describe_undecided(
         &self,
         reader: &dyn Reader,
         operations: &[Operation],
@@ -236,8 +240,8 @@ fn conclude(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], error
     let verified = verdict.certificates_verified;
     let violated = match (illegal, verdict.partitions) {
         (_, 1) => "the history is not linearizable".to_owned(),
-        (1, all) => format!("1 of {} is not linearizable", keys(all)),
-        (_, all) => format!("{} of {} are not linearizable", grouped(illegal), keys(all)),
+        (1, all) => format!("1 of {} is not linearizable", format_key_count(all)),
+        (_, all) => format!("{} of {} are not linearizable", grouped(illegal), format_key_count(all)),
     };
     verdict.detail = verdict.counts();
     if !verdict.findings.is_empty() {
@@ -258,17 +262,17 @@ fn conclude(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], error
         });
         let separator = if unlisted > 0 { ", " } else { " and " };
         let named = named.filter(|named| !named.is_empty()).join(separator);
-        let named = if_any(named.len(), |_| format!(": {named}"));
-        let more = if_any(unlisted, |n| format!(" and {} more", grouped(n)));
-        let left = if_any(open.len(), |n| format!("; {} undecided", grouped(n)));
+        let named = phrase_if_nonzero(named.len(), |_| format!(": {named}"));
+        let more = phrase_if_nonzero(unlisted, |n| format!(" and {} more", grouped(n)));
+        let left = phrase_if_nonzero(open.len(), |n| format!("; {} undecided", grouped(n)));
         verdict.conclude(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
     } else if !errors.is_empty() {
-        verdict.contradicted(&errors.join("; "));
+        verdict.record_internal_disagreement(&errors.join("; "));
     } else if illegal > 0 {
         verdict.conclude(Outcome::Fail, &violated);
     } else if !open.is_empty() {
         const SHOWN: usize = 3;
-        let more = if_any(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
+        let more = phrase_if_nonzero(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
         verdict.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
     } else if verdict.reads == 0 {
         verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED);

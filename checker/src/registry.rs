@@ -11,7 +11,7 @@ use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{
     self, Broadcast, DurableLog, Echo, Eventual, GCounter, GSet, Guarantee, Kafka, Listing, PnCounter,
 };
-use crate::objects::check_by;
+use crate::objects::check_objects;
 use crate::online::{self, Follow};
 use crate::sensitivity::{self, Sensitivity};
 use crate::spec::erased::reader;
@@ -57,7 +57,12 @@ type CheckFn = fn(&[Event], &Options) -> Result<HistoryVerdict, CheckError>;
 type SensitivityFn = fn(&[Event], usize, &Options) -> Result<Option<Sensitivity>, CheckError>;
 
 /// Returns a specification that is neither followed online nor measured for sensitivity.
-const fn offline(name: &'static str, summary: &'static str, consistency: Consistency, check: CheckFn) -> Specification {
+const fn offline_specification(
+    name: &'static str,
+    summary: &'static str,
+    consistency: Consistency,
+    check: CheckFn,
+) -> Specification {
     Specification {
         name,
         summary,
@@ -71,72 +76,72 @@ const fn offline(name: &'static str, summary: &'static str, consistency: Consist
 
 const fn specification<S: Recorded>() -> Specification {
     Specification {
-        follow: Some(online::searched::<S>),
+        follow: Some(online::generic_checker::<S>),
         sensitivity: sensitivity::of::<S>,
-        ..offline(S::NAME, S::SUMMARY, Linearizable, check_as::<S>)
+        ..offline_specification(S::NAME, S::SUMMARY, Linearizable, check_as::<S>)
     }
 }
 
-const fn invariant<I: invariants::Invariant>() -> Specification {
-    offline(I::NAME, I::SUMMARY, Invariant, invariants::check::<I>)
+const fn invariant_specification<I: invariants::Invariant>() -> Specification {
+    offline_specification(I::NAME, I::SUMMARY, Invariant, invariants::check::<I>)
 }
 
-const fn guarantee<G: Guarantee>() -> Specification {
+const fn guarantee_specification<G: Guarantee>() -> Specification {
     Specification {
         sensitivity: maelstrom::sensitivity::<G>,
         property: Some(G::PROPERTY),
-        ..offline(G::NAME, G::SUMMARY, Invariant, maelstrom::check::<G>)
+        ..offline_specification(G::NAME, G::SUMMARY, Invariant, maelstrom::check::<G>)
     }
 }
 
 /// All specifications, by name. A constant would be compiled again, with all that it names, wherever it is used.
 static ALL: &[Specification] = &[
     Specification {
-        sensitivity: sensitivity::workloads::of_bank,
-        ..invariant::<Bank>()
+        sensitivity: sensitivity::workloads::measure_bank,
+        ..invariant_specification::<Bank>()
     },
-    guarantee::<Broadcast>(),
+    guarantee_specification::<Broadcast>(),
     Specification {
-        follow: Some(online::zones::<CasRegister>),
+        follow: Some(online::register_checker::<CasRegister>),
         ..specification::<CasRegister>()
     },
-    invariant::<CausalReverse>(),
+    invariant_specification::<CausalReverse>(),
     Specification {
         check: counters::check,
         ..specification::<Counter>()
     },
-    guarantee::<Echo>(),
+    guarantee_specification::<Echo>(),
     Specification {
         check: crate::revisions::check,
-        sensitivity: sensitivity::of_etcd,
+        sensitivity: sensitivity::measure_etcd,
         ..specification::<EtcdKv>()
     },
     Specification {
         sensitivity: requests::sensitivity,
-        ..offline(
+        ..offline_specification(
             requests::SPECIFICATION,
             requests::SUMMARY,
             Linearizable,
             requests::check,
         )
     },
-    guarantee::<Eventual<maelstrom::Counter>>(),
-    guarantee::<Eventual<maelstrom::Register>>(),
-    guarantee::<Eventual<maelstrom::Set>>(),
+    guarantee_specification::<Eventual<maelstrom::Counter>>(),
+    guarantee_specification::<Eventual<maelstrom::Register>>(),
+    guarantee_specification::<Eventual<maelstrom::Set>>(),
     Specification {
-        follow: Some(online::fifo),
+        follow: Some(online::fifo_checker),
         ..specification::<FifoQueue>()
     },
-    guarantee::<GCounter>(),
-    guarantee::<GSet>(),
-    guarantee::<Kafka>(),
+    guarantee_specification::<GCounter>(),
+    guarantee_specification::<GSet>(),
+    guarantee_specification::<Kafka>(),
     Specification {
         check: check_kv,
         ..specification::<Kv>()
     },
     Specification {
         sensitivity: leases::sensitivity,
-        ..offline(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::check)
+        ..offline_specification(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::check)
     },
     Specification {
         name: transactions::LIST_APPEND,
@@ -145,15 +150,15 @@ static ALL: &[Specification] = &[
         check: transactions::check_lists,
         follow: None,
         property: None,
-        sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Lists, events, each, options),
+        sensitivity: |events, each, options| sensitivity::transactions::measure(Kind::Lists, events, each, options),
     },
-    guarantee::<Listing>(),
+    guarantee_specification::<Listing>(),
     Specification {
         sensitivity: locks::sensitivity,
-        ..offline(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::check)
+        ..offline_specification(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::check)
     },
-    guarantee::<DurableLog>(),
-    offline(
+    guarantee_specification::<DurableLog>(),
+    offline_specification(
         transactions::LONG_FORK,
         "transactions that write one register, or read several from one snapshot",
         Consistency::SnapshotIsolation,
@@ -165,10 +170,10 @@ static ALL: &[Specification] = &[
     },
     specification::<Mutex>(),
     specification::<NamedMutex>(),
-    guarantee::<PnCounter>(),
+    guarantee_specification::<PnCounter>(),
     specification::<ReentrantMutex>(),
     Specification {
-        follow: Some(online::zones::<Register>),
+        follow: Some(online::register_checker::<Register>),
         ..specification::<Register>()
     },
     Specification {
@@ -178,25 +183,25 @@ static ALL: &[Specification] = &[
         check: transactions::check_registers,
         follow: None,
         property: None,
-        sensitivity: |events, each, options| sensitivity::transactions::of(Kind::Registers, events, each, options),
+        sensitivity: |events, each, options| sensitivity::transactions::measure(Kind::Registers, events, each, options),
     },
     Specification {
         check: sets::check,
-        follow: Some(online::set),
+        follow: Some(online::set_checker),
         ..specification::<Set>()
     },
     Specification {
-        sensitivity: sensitivity::workloads::of_queue,
-        ..invariant::<TotalQueue>()
+        sensitivity: sensitivity::workloads::measure_queue,
+        ..invariant_specification::<TotalQueue>()
     },
     Specification {
-        sensitivity: sensitivity::workloads::of_ids,
+        sensitivity: sensitivity::workloads::measure_unique_ids,
         ..specification::<UniqueIds>()
     },
     specification::<UnorderedQueue>(),
     Specification {
         sensitivity: watches::sensitivity,
-        ..offline(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::check)
+        ..offline_specification(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::check)
     },
 ];
 
@@ -218,7 +223,7 @@ pub fn check(specification: &str, events: &[Event], options: &Options) -> Result
 
 /// Checks `events` by the specification `S`, which may be your own.
 pub fn check_as<S: Recorded>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    check_by(reader::<S>(), events, options)
+    check_objects(reader::<S>(), events, options)
 }
 
 /// Checks `events` by the specification with this name against any model, in place of [`Options::consistency`].

@@ -16,29 +16,29 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency;
 use crate::entries::entries;
-use crate::explain::{Anomaly, circumstances, client, draw, seconds};
+use crate::explain::{Anomaly, client, draw, fault_context, seconds};
 use crate::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Entry, HardSpot, Partition, brute};
-use crate::objects::check_paired;
+use crate::objects::check_paired_operations;
 use crate::spec::Recorded;
 use crate::spec::erased::{self, reader, restore};
 use crate::spec::etcd_kv::{EtcdKv, Op, Values, erasable};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
-use crate::weaker::serializable_reads::{mark_again, without_serializable_marks};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
+use crate::weaker::serializable_reads::{restore_serializable_marks, without_serializable_marks};
 
-mod long;
+mod streaming;
 
-pub use long::LongHistory;
+pub use streaming::LongHistory;
 
 /// Checks `events` as the history of all keys of one etcd. The default model is linearizability, or
 /// [`Consistency::SerializableReads`] if there are such reads.
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&Consistency::OF_ETCD, EtcdKv::NAME, options)?;
+    ensure_supported_model(&Consistency::OF_ETCD, EtcdKv::NAME, options)?;
     let operations = pair(events)?;
     let entries = entries::<EtcdKv>(&operations)?;
     let Partition { entries, .. } = Partition::new(None, &entries.done);
-    let own_model = model_of(&entries);
+    let own_model = default_model(&entries);
     let has_marks = own_model == Consistency::SerializableReads;
     let model = options.consistency.unwrap_or(own_model);
     let options = Options {
@@ -47,7 +47,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     };
     if has_marks && model == Consistency::Linearizable {
         let mut verdict = check(&without_serializable_marks(events), &options)?;
-        mark_again(&mut verdict.findings, events);
+        restore_serializable_marks(&mut verdict.findings, events);
         return Ok(verdict);
     }
     let case = RevisionCheck {
@@ -68,7 +68,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
 pub use check as judge;
 
 /// Returns the default model for these operations, which are in order of their calls.
-fn model_of(entries: &[&Entry<EtcdKv>]) -> Consistency {
+fn default_model(entries: &[&Entry<EtcdKv>]) -> Consistency {
     // Reads that are marked serializable are given a call at 0.
     let mut first = entries.iter().take_while(|entry| entry.call == 0);
     match first.any(|entry| EtcdKv::may_be_stale(&entry.op)) {
@@ -78,8 +78,8 @@ fn model_of(entries: &[&Entry<EtcdKv>]) -> Consistency {
 }
 
 /// Returns a verdict that has only the counts of these operations.
-fn counted(operations: &[Operation]) -> HistoryVerdict {
-    HistoryVerdict::counted(EtcdKv::NAME, Consistency::Linearizable, operations)
+fn verdict_with_counts(operations: &[Operation]) -> HistoryVerdict {
+    HistoryVerdict::from_counts(EtcdKv::NAME, Consistency::Linearizable, operations)
 }
 
 /// Completes the `counted` verdict of these entries with the outcome by their revisions.
@@ -149,25 +149,25 @@ impl RevisionCheck<'_> {
     fn decide(&self) -> Result<HistoryVerdict, CheckError> {
         let steps = self.options.steps.min(SEARCH_STEPS_MAX);
         match revision_order::decide(self.entries, self.options.owns_store, steps) {
-            Verdict::Linearizable(_) => Ok(self.linearizable()),
-            Verdict::Conflict(conflict) => self.conflict(&conflict),
-            Verdict::Unexplained { revision } => self.open(&format!(
+            Verdict::Linearizable(_) => Ok(self.passing_verdict()),
+            Verdict::Conflict(conflict) => self.explain_conflict(&conflict),
+            Verdict::Unexplained { revision } => self.check_undecided(&format!(
                 "no request in this history created revision {revision}; this is a violation unless another \
                  client used the store"
             )),
-            Verdict::TooHard { steps, revision } => self.open(&format!(
+            Verdict::TooHard { steps, revision } => self.check_undecided(&format!(
                 "could not determine within {steps} which request created revision {revision}; raise --check-steps",
                 steps = plural(steps, "step")
             )),
-            Verdict::NotApplicable => self.without_order(),
+            Verdict::NotApplicable => self.check_by_search(),
         }
     }
 
     fn verdict(&self, outcome: Outcome, detail: &str) -> HistoryVerdict {
-        verdict(self.entries, counted(self.operations), outcome, detail)
+        verdict(self.entries, verdict_with_counts(self.operations), outcome, detail)
     }
 
-    fn linearizable(&self) -> HistoryVerdict {
+    fn passing_verdict(&self) -> HistoryVerdict {
         let mut verdict = self.verdict(Outcome::Pass, "the revision order was verified by replay");
         if verdict.reads == 0 {
             verdict.outcome = Outcome::Vacuous;
@@ -176,11 +176,11 @@ impl RevisionCheck<'_> {
     }
 
     /// Checks the values alone; none if some result cannot be checked without revisions.
-    fn values(&self) -> Option<Result<HistoryVerdict, CheckError>> {
+    fn check_values_only(&self) -> Option<Result<HistoryVerdict, CheckError>> {
         let parsed = self.operations.iter().filter_map(|one| EtcdKv::parse(one).ok());
         let checked = match erasable(parsed)? {
-            true => check_paired(reader::<Values<true>>(), self.events, self.operations, self.options),
-            false => check_paired(reader::<Values<false>>(), self.events, self.operations, self.options),
+            true => check_paired_operations(reader::<Values<true>>(), self.events, self.operations, self.options),
+            false => check_paired_operations(reader::<Values<false>>(), self.events, self.operations, self.options),
         };
         Some(checked.map(|mut verdict| {
             verdict.engine = format!("revisions, {}", verdict.engine);
@@ -189,8 +189,8 @@ impl RevisionCheck<'_> {
     }
 
     /// Explains why the revisions have no legal order.
-    fn conflict(&self, conflict: &Conflict) -> Result<HistoryVerdict, CheckError> {
-        let values = self.values().transpose()?;
+    fn explain_conflict(&self, conflict: &Conflict) -> Result<HistoryVerdict, CheckError> {
+        let values = self.check_values_only().transpose()?;
         let about_values = match &values {
             Some(values) if values.outcome == Outcome::Fail => return Ok(values.clone()),
             Some(values) if matches!(values.outcome, Outcome::Pass | Outcome::Vacuous) => {
@@ -208,18 +208,18 @@ impl RevisionCheck<'_> {
     }
 
     /// Checks the values alone when the revisions are undecided; the values may be wrong all the same.
-    fn open(&self, why: &str) -> Result<HistoryVerdict, CheckError> {
-        match self.values().transpose()? {
+    fn check_undecided(&self, why: &str) -> Result<HistoryVerdict, CheckError> {
+        match self.check_values_only().transpose()? {
             Some(values) if values.outcome == Outcome::Fail => Ok(values),
             _ => Ok(self.verdict(Outcome::Unknown, why)),
         }
     }
 
     /// Searches for an order, because the revisions do not give one.
-    fn without_order(&self) -> Result<HistoryVerdict, CheckError> {
-        let mut checked = check_paired(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
+    fn check_by_search(&self) -> Result<HistoryVerdict, CheckError> {
+        let mut checked = check_paired_operations(reader::<EtcdKv>(), self.events, self.operations, self.options)?;
         if checked.outcome == Outcome::Fail {
-            if let Some(values) = self.values().transpose()?
+            if let Some(values) = self.check_values_only().transpose()?
                 && values.outcome == Outcome::Fail
             {
                 return Ok(values);
@@ -286,7 +286,7 @@ impl RevisionCheck<'_> {
             ),
             Conflict::Refused { .. } => unreachable!("what was refused is not checked here"),
             Conflict::Contents { entry } => (
-                self.with_maker(entry),
+                self.with_revision_creator(entry),
                 format!(
                     "The request {} returned revision {}, but its result does not match the writes up to that \
                      revision.",
@@ -300,17 +300,17 @@ impl RevisionCheck<'_> {
         let draw = |id| draw(reader::<EtcdKv>(), &self.operations[id]);
         let mut finding = Anomaly::new(AnomalyClass::RevisionContract, ids, sentence)
             .on(shown.iter().map(key).all_equal_value().ok().flatten())
-            .proved(self.is_plain(conflict))
+            .with_confirmation(self.is_directly_provable(conflict))
             .finding("linearizable", self.events, self.entries.len(), draw);
         // A revision is given with the response, so the faults up to the last one matter.
         let invocations = finding.operations.iter().map(|operation| operation.invoked_ns);
         let begun_ns = invocations.min().unwrap_or_default();
-        finding.context = circumstances::context(self.events, begun_ns, begun_ns, finding.time_ns);
+        finding.context = fault_context::context(self.events, begun_ns, begun_ns, finding.time_ns);
         finding
     }
 
     /// Returns an operation, and the one that made its revision.
-    fn with_maker(&self, entry: u32) -> Vec<u32> {
+    fn with_revision_creator(&self, entry: u32) -> Vec<u32> {
         let revision = self.revision(entry);
         let made_it = |other: &u32| {
             let response = self.entries[*other as usize].response();
@@ -322,7 +322,7 @@ impl RevisionCheck<'_> {
     }
 
     /// Returns whether the conflict is proved by the recorded operations alone.
-    fn is_plain(&self, conflict: &Conflict) -> bool {
+    fn is_directly_provable(&self, conflict: &Conflict) -> bool {
         match *conflict {
             Conflict::SameRevision { one, other } => {
                 let one = self.operation(one);
@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_history_says_nothing() {
+    fn empty_history_is_vacuous() {
         let checked = check(&[], &Options::default()).expect("no operations are well formed");
         assert_eq!(checked.outcome, Outcome::Vacuous);
         assert_eq!(EtcdKv::default().revision(), 1);

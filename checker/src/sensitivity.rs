@@ -102,27 +102,31 @@ pub struct Sensitivity {
 
 /// Like [`sensitivity`], for a custom specification.
 pub fn of<S: Recorded>(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, CheckError> {
-    of_decided(reader::<S>(), events, each, options, &|partitions, budget| {
+    measure_with_decider(reader::<S>(), events, each, options, &|partitions, budget| {
         decide(partitions, budget).decisions
     })
 }
 
 /// Like [`sensitivity`], for an etcd, which is checked by its revisions.
-pub(crate) fn of_etcd(events: &[Event], each: usize, options: &Options) -> Result<Option<Sensitivity>, CheckError> {
-    of_decided(reader::<EtcdKv>(), events, each, options, &|partitions, budget| {
+pub(crate) fn measure_etcd(
+    events: &[Event],
+    each: usize,
+    options: &Options,
+) -> Result<Option<Sensitivity>, CheckError> {
+    measure_with_decider(reader::<EtcdKv>(), events, each, options, &|partitions, budget| {
         revisions::decisions(partitions, options.owns_store, budget)
     })
 }
 
 /// Decides partitions within a budget.
-type Decide<'a> = dyn Fn(&[Partition<'_>], &mut Budget) -> Vec<Decision> + 'a;
+type DecideFn<'a> = dyn Fn(&[Partition<'_>], &mut Budget) -> Vec<Decision> + 'a;
 
-pub(crate) fn of_decided(
+pub(crate) fn measure_with_decider(
     reader: &dyn Reader,
     events: &[Event],
     each: usize,
     options: &Options,
-    decide: &Decide<'_>,
+    decide: &DecideFn<'_>,
 ) -> Result<Option<Sensitivity>, CheckError> {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
@@ -150,7 +154,7 @@ pub(crate) fn of_decided(
             budget.time_left().map(|left| left / kinds_left),
             options.memory_bytes,
         );
-        caught.push(tried(&explained, mutation, each, decide, &mut share));
+        caught.push(run_injections(&explained, mutation, each, decide, &mut share));
         budget.spend(share.steps_used());
     }
     if budget.time_left().is_some_and(|left| left.is_zero()) && caught.iter().all(|kind| kind.tried == 0) {
@@ -194,11 +198,11 @@ struct LinearizedPartition<'a> {
 /// Steps for checking one changed history: a few seconds of search at most.
 const STEPS_EACH: u64 = 5_000_000;
 
-fn tried(
+fn run_injections(
     explained: &[LinearizedPartition<'_>],
     mutation: Mutation,
     each: usize,
-    decide: &Decide<'_>,
+    decide: &DecideFn<'_>,
     budget: &mut Budget,
 ) -> Caught {
     let mut result = Caught::none(mutation);
@@ -280,9 +284,9 @@ impl LinearizedPartition<'_> {
             }
             let before = past.last()?;
             let found = match mutation {
-                Mutation::StaleRead => self.stale(index, before, &state, &past, begin),
+                Mutation::StaleRead => self.inject_stale_read(index, before, &state, &past, begin),
                 Mutation::LostAcknowledgement if state != *before && self.entry(index).is_required() => {
-                    self.replayed(index + 1, before.clone(), state.clone(), budget)
+                    self.replay_from_state(index + 1, before.clone(), state.clone(), budget)
                 }
                 Mutation::DuplicatedEffect if state != *before && self.entry(index).is_required() => {
                     self.duplicate_operation(index, state.clone(), budget)
@@ -298,7 +302,7 @@ impl LinearizedPartition<'_> {
 
     /// Changes the read at `index` to return the state from before the last change that had ended when it began and
     /// that affects its result.
-    fn stale(
+    fn inject_stale_read(
         &self,
         index: usize,
         before: &Erased,
@@ -340,7 +344,7 @@ impl LinearizedPartition<'_> {
             let mut twice = state.clone();
             twice.invoke(again);
             if twice != state {
-                return self.replayed(later + 1, twice, state, budget);
+                return self.replay_from_state(later + 1, twice, state, budget);
             }
         }
         None
@@ -348,7 +352,13 @@ impl LinearizedPartition<'_> {
 
     /// Returns the entries with the results that clients would have got from `index` on if the object had held `other`
     /// instead of `state`, until the two are equal again. `None` if the time runs out.
-    fn replayed(&self, index: usize, mut other: Erased, mut state: Erased, budget: &Budget) -> Option<Vec<Entry>> {
+    fn replay_from_state(
+        &self,
+        index: usize,
+        mut other: Erased,
+        mut state: Erased,
+        budget: &Budget,
+    ) -> Option<Vec<Entry>> {
         let mut entries = self.partition.to_vec();
         for &at in &self.order[index.min(self.order.len())..] {
             if other == state {

@@ -9,8 +9,8 @@ use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, capital, client, draw, seconds};
-use crate::objects::check_by;
+use crate::explain::{Anomaly, capitalize, client, draw, seconds};
+use crate::objects::check_objects;
 use crate::spec::Set;
 use crate::spec::erased::reader;
 use crate::verdict::{CheckError, HistoryVerdict, Options};
@@ -20,7 +20,7 @@ pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdic
     if let Some(verdict) = sessions::check(events, options)? {
         return Ok(verdict);
     }
-    let mut verdict = check_by(reader::<Set>(), events, options)?;
+    let mut verdict = check_objects(reader::<Set>(), events, options)?;
     if verdict.outcome == Outcome::Pass {
         return Ok(verdict);
     }
@@ -33,13 +33,13 @@ pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdic
     let Some((index, operation, element)) = duplicate else {
         return Ok(verdict);
     };
-    let who = capital(&client(operation));
+    let who = capitalize(&client(operation));
     let at = seconds(operation.invoked_ns);
     let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
     let key = operation.input.get("key").and_then(Value::as_text);
     let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)
         .on(key)
-        .proved(true);
+        .with_confirmation(true);
     let model = options.consistency.unwrap_or(Consistency::Linearizable);
     let finding = anomaly.finding(model.name(), events, operations.len(), |id| {
         draw(reader::<Set>(), &operations[id])

@@ -30,7 +30,7 @@ mod tests {
     use crate::generate::Draw;
 
     #[test]
-    fn it_sorts_as_the_standard_library_does() {
+    fn sort_matches_standard_library() {
         let mut draw = Draw::new(1);
         for _ in 0..1_000 {
             let length = draw.below(12);

@@ -29,7 +29,7 @@ impl<'a> Tokens<'a> {
         let mut tokens: BTreeMap<String, TokenWriters<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
-            if !is_of_string(&class) || leaves_something_empty(&entry.op, &class) {
+            if !is_string_operation(&class) || writes_empty_string(&entry.op, &class) {
                 return None;
             }
             let Some(token) = class.clone().token() else { continue };
@@ -45,7 +45,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Returns the tokens that are never written, only appended: the string that they are appended to stays.
-    pub fn only_added(&self) -> Vec<String> {
+    pub fn append_only_tokens(&self) -> Vec<String> {
         let added = self.0.iter().filter(|(_, makers)| makers.writes.is_none());
         added.map(|(token, _)| token.clone()).collect()
     }
@@ -77,7 +77,7 @@ impl<'a> Tokens<'a> {
         let left = entries.iter().filter_map(|entry| match entry.class() {
             Class::Grow(Value::Text(token)) if dropped.contains(token.as_str()) => None,
             Class::Read(Some(Value::Text(text))) => {
-                let ret = self.read_without(&entry.op, &text, dropped)?;
+                let ret = self.read_without_tokens(&entry.op, &text, dropped)?;
                 Some(entry.with((entry.op.clone(), Some(ret))))
             }
             _ => Some(entry.clone()),
@@ -86,7 +86,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Returns what `read` returns for this string without the dropped tokens; none if it does not consist of tokens.
-    fn read_without(&self, read: &Op, text: &str, dropped: &BTreeSet<&str>) -> Option<Ret> {
+    fn read_without_tokens(&self, read: &Op, text: &str, dropped: &BTreeSet<&str>) -> Option<Ret> {
         let mut state = Erased::initial(read);
         let mut rest = text;
         while !rest.is_empty() {
@@ -102,7 +102,7 @@ impl<'a> Tokens<'a> {
 
 /// Returns whether the operation writes an empty string that differs from an absent one. It would remain after all
 /// tokens appended to it are dropped.
-fn leaves_something_empty(op: &Op, class: &Class) -> bool {
+fn writes_empty_string(op: &Op, class: &Class) -> bool {
     let is_empty = |value: &Value| value.as_text().is_none_or(str::is_empty);
     if !matches!(class, Class::Write(value) if is_empty(value)) {
         return false;
@@ -113,7 +113,7 @@ fn leaves_something_empty(op: &Op, class: &Class) -> bool {
 }
 
 /// Returns whether the operation is a read or a change of a string.
-pub fn is_of_string(class: &Class) -> bool {
+pub fn is_string_operation(class: &Class) -> bool {
     match class {
         Class::Read(Some(value)) | Class::Write(value) => matches!(value, Value::Text(_) | Value::Null),
         Class::Grow(value) => matches!(value, Value::Text(_)),

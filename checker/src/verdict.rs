@@ -99,11 +99,11 @@ impl HistoryVerdict {
     /// Records a part of the history that could not be checked.
     #[doc(hidden)]
     pub fn add_gap(&mut self, gap: &str) {
-        self.detail = with_gap(&self.detail, gap);
+        self.detail = with_unchecked_note(&self.detail, gap);
     }
 
     /// Makes this the verdict on `model`, if that is not basic.
-    pub(crate) fn under(mut self, model: ConsistencyModel) -> Self {
+    pub(crate) fn for_model(mut self, model: ConsistencyModel) -> Self {
         if model.basic().is_none() {
             self.consistency = model.nearest();
             self.engine = model.name().to_owned();
@@ -115,7 +115,7 @@ impl HistoryVerdict {
     }
 
     /// Returns a verdict that passes and has only the counts of the operations.
-    pub(crate) fn counted(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
+    pub(crate) fn from_counts(specification: &str, consistency: Consistency, operations: &[Operation]) -> Self {
         let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
         Self {
             outcome: Outcome::Pass,
@@ -136,7 +136,7 @@ impl HistoryVerdict {
 
     /// Describes the numbers of operations and keys.
     pub(crate) fn counts(&self) -> String {
-        let keys = keys(self.partitions);
+        let keys = format_key_count(self.partitions);
         format!(
             "{} on {keys} ({} observed a value, {} indeterminate, {} failed)",
             plural(self.operations, "operation"),
@@ -153,14 +153,20 @@ impl HistoryVerdict {
     }
 
     /// Records that two parts of the checker disagree.
-    pub(crate) fn contradicted(&mut self, error: &str) {
+    pub(crate) fn record_internal_disagreement(&mut self, error: &str) {
         self.outcome = Outcome::Error;
         self.detail = format!("internal error in the checker, please report it: {error}");
     }
 
     /// Concludes from the findings of an engine that checked `reads` results. The detail is the sentence of the first
     /// finding, or `passed` if there is none.
-    pub(crate) fn found(self, engine: &str, reads: usize, findings: Vec<Finding>, passed: String) -> Self {
+    pub(crate) fn conclude_from_findings(
+        self,
+        engine: &str,
+        reads: usize,
+        findings: Vec<Finding>,
+        passed: String,
+    ) -> Self {
         let (outcome, detail) = match findings.first() {
             Some(first) => (Outcome::Fail, first.sentence.clone()),
             None if reads == 0 => (Outcome::Vacuous, passed),
@@ -218,7 +224,11 @@ impl CheckError {
 }
 
 /// Returns an error if the requested model is not one of `known`.
-pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options) -> Result<(), CheckError> {
+pub(crate) fn ensure_supported_model(
+    known: &[Consistency],
+    specification: &str,
+    options: &Options,
+) -> Result<(), CheckError> {
     match options.consistency.filter(|model| !known.contains(model)) {
         None => Ok(()),
         Some(other) => Err(CheckError::NoSuchConsistency {
@@ -233,7 +243,7 @@ pub(crate) fn only(known: &[Consistency], specification: &str, options: &Options
 const GAP: &str = "; not checked: ";
 
 /// Returns a detail that names a part of the history that could not be checked.
-pub(crate) fn with_gap(detail: &str, gap: &str) -> String {
+pub(crate) fn with_unchecked_note(detail: &str, gap: &str) -> String {
     format!("{detail}{GAP}{gap}")
 }
 
@@ -241,6 +251,6 @@ pub(crate) fn with_gap(detail: &str, gap: &str) -> String {
 pub(crate) const NOTHING_OBSERVED: &str = "no operation observed a value, so there was nothing to check";
 
 /// Returns "1 key" or "N keys".
-pub(crate) fn keys(count: usize) -> String {
+pub(crate) fn format_key_count(count: usize) -> String {
     plural(count, "key")
 }

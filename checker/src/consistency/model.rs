@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_model_of_elle_is_either_known_or_between_two_known_ones() {
+    fn every_elle_model_is_supported_or_bounded_by_supported_models() {
         for name in ELLE_ONLY.iter().flat_map(|(names, _)| *names) {
             assert!(
                 ConsistencyModel::named(name).is_none() && ConsistencyModel::closest_to(name).is_some(),

@@ -3,7 +3,7 @@
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised};
 
-use super::circumstances;
+use super::fault_context;
 
 /// A violation, before its operations are drawn.
 #[derive(Clone, Debug)]
@@ -38,13 +38,13 @@ impl Anomaly {
     }
 
     /// Marks the operation with this index as the one that is at fault.
-    pub fn blaming(self, operation: usize, why: String) -> Self {
+    pub fn with_culprit(self, operation: usize, why: String) -> Self {
         let blamed = Some((operation, why));
         Self { blamed, ..self }
     }
 
     /// Sets whether its operations were confirmed to be illegal in isolation.
-    pub fn proved(self, is_proved: bool) -> Self {
+    pub fn with_confirmation(self, is_proved: bool) -> Self {
         Self { is_proved, ..self }
     }
 
@@ -66,7 +66,7 @@ impl Anomaly {
         let ends = drawn.iter().filter_map(|operation| operation.completed_ns);
         Finding {
             key: self.key,
-            context: circumstances::context(events, begun_ns, begun_ns, last_ns),
+            context: fault_context::context(events, begun_ns, begun_ns, last_ns),
             minimised: Minimised {
                 from,
                 to: drawn.len(),

@@ -27,7 +27,7 @@ impl<'a> Lineage<'a> {
     }
 
     /// Returns the operations that may have made `value`.
-    pub fn makers(&self, value: &Value) -> Vec<&'a Entry> {
+    pub fn writers_of(&self, value: &Value) -> Vec<&'a Entry> {
         self.entries
             .iter()
             .filter(|entry| entry.class().made() == Some(value))
@@ -35,8 +35,8 @@ impl<'a> Lineage<'a> {
     }
 
     /// Returns the only operation that can have made `value`, if there is one and `value` is not the initial one.
-    pub fn maker(&self, value: &Value) -> Option<&'a Entry> {
-        match self.makers(value).as_slice() {
+    pub fn sole_writer_of(&self, value: &Value) -> Option<&'a Entry> {
+        match self.writers_of(value).as_slice() {
             [maker] if *value != self.initial => Some(maker),
             _ => None,
         }
@@ -45,7 +45,7 @@ impl<'a> Lineage<'a> {
     /// Returns `value`, the value that it replaced, the one before that, and so on, as far as it is certain.
     pub fn ancestors(&self, value: &Value) -> Vec<Value> {
         let mut run = vec![value.clone()];
-        while let Some(maker) = self.maker(&run[run.len() - 1])
+        while let Some(maker) = self.sole_writer_of(&run[run.len() - 1])
             && let Class::Update { from, .. } = maker.class()
             && !run.contains(&from)
         {
@@ -55,8 +55,8 @@ impl<'a> Lineage<'a> {
     }
 
     /// Returns true if `value` was certainly made, and for the last time, before `newer` ended and showed another one.
-    pub fn was_before(&self, value: &Value, newer: &Entry) -> bool {
-        let makers = self.makers(value);
+    pub fn was_written_before(&self, value: &Value, newer: &Entry) -> bool {
+        let makers = self.writers_of(value);
         match makers.as_slice() {
             [] => *value == self.initial,
             [maker] if *value != self.initial => maker.precedes(newer) || self.was_seen(value, newer),
@@ -90,7 +90,7 @@ impl<'a> Lineage<'a> {
             // An indeterminate operation shows nothing, unless its value was observed.
             makes && class.made().is_some_and(|made| self.is_observed(made))
         };
-        if run.iter().any(|value| self.maker(value).is_none()) {
+        if run.iter().any(|value| self.sole_writer_of(value).is_none()) {
             return None;
         }
         let of_run = || self.entries.iter().filter(shows);

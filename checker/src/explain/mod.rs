@@ -17,18 +17,18 @@ use crate::spec::erased::{Entry, Partition, Reader, erase, reader};
 use crate::spec::{Class, Erased, Recorded, Spec, fields};
 
 mod anomaly;
-mod before;
-pub(crate) mod circumstances;
-mod contents;
+mod collections;
+pub(crate) mod fault_context;
 mod lineage;
+mod patterns;
+mod prior_value;
 mod sentence;
-mod story;
 mod strings;
 
 pub(crate) use anomaly::Anomaly;
-pub(crate) use sentence::capital;
+pub(crate) use sentence::capitalize;
 
-use story::{AnomalyPattern, NewerValueFate};
+use patterns::{AnomalyPattern, NewerValueFate};
 
 /// The input of an explanation.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl<'a> ErasedCase<'a> {
     }
 
     /// Finds a definite failure on the object that began before `observer` ended and satisfies `is_it`.
-    fn failure(&self, observer: &Entry, is_it: impl Fn(&Entry) -> bool) -> Option<Entry> {
+    fn find_failed_operation(&self, observer: &Entry, is_it: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let mut failures = self.reader.failures(self.operations, self.partition);
         failures.find(|failure| Some(failure.call) < observer.end && is_it(failure))
     }
@@ -97,7 +97,7 @@ impl<'a> ErasedCase<'a> {
 }
 
 /// Returns the value that the operation left, or else the one that it observed.
-fn shown(entry: &Entry) -> Option<Value> {
+fn written_or_observed_value(entry: &Entry) -> Option<Value> {
     let class = entry.class();
     class.made().or(class.observed()).cloned()
 }
@@ -110,14 +110,14 @@ const WALK_OPERATIONS_MAX: usize = 16;
 
 /// Returns the finding for a counterexample.
 pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
-    let story = story::classify(case);
+    let story = patterns::classify(case);
     let mut ids: Vec<usize> = case.minimal.entries.iter().map(|entry| entry.id).collect();
     if let AnomalyPattern::Phantom { failed, .. } = story {
         // A definite failure is left out of every search, so it is no part of the proof, but it is the point here.
         ids.extend(failed);
     }
     sort_by_number(&mut ids, |&id| case.operations[id].invoked.0);
-    let (longest_legal, blocked) = order_and_refusals(case, &story, &ids);
+    let (longest_legal, blocked) = longest_order_and_rejections(case, &story, &ids);
     let drawn: Vec<_> = ids.iter().map(|&id| draw(case.reader, &case.operations[id])).collect();
     let time_ns = case
         .minimal
@@ -144,7 +144,7 @@ pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
             story.moment_ns(case).unwrap_or(time_ns),
         ),
         operations: drawn,
-        state_before: before::state_before(case, &ids),
+        state_before: prior_value::state_before(case, &ids),
         longest_legal,
         blocked,
         minimised: Minimised {
@@ -184,7 +184,11 @@ pub fn labelled(operation: &Operation, label: String) -> DrawnOperation {
 
 /// Returns the longest legal order by index into `ids`, and the reason why each required operation that is not in it
 /// does not fit.
-fn order_and_refusals(case: &ErasedCase<'_>, story: &AnomalyPattern, ids: &[usize]) -> (Vec<Linearized>, Vec<Blocked>) {
+fn longest_order_and_rejections(
+    case: &ErasedCase<'_>,
+    story: &AnomalyPattern,
+    ids: &[usize],
+) -> (Vec<Linearized>, Vec<Blocked>) {
     let entries = &case.minimal.entries;
     if entries.len() > WALK_OPERATIONS_MAX {
         return (Vec::new(), Vec::new());
@@ -293,12 +297,12 @@ pub(crate) fn client(operation: &Operation) -> String {
 }
 
 /// Returns the phrase for a count, or nothing if the count is 0.
-pub(crate) fn if_any(count: usize, phrase: impl FnOnce(usize) -> String) -> String {
+pub(crate) fn phrase_if_nonzero(count: usize, phrase: impl FnOnce(usize) -> String) -> String {
     if count == 0 { String::new() } else { phrase(count) }
 }
 
 /// Formats a time since the start of the run.
-pub use circumstances::context;
+pub use fault_context::context;
 pub use tribunal_history::time::moment as seconds;
 
 impl AnomalyPattern {

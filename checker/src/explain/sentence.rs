@@ -5,8 +5,8 @@ use tribunal_history::text::plural;
 use tribunal_history::time::distance;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
-use super::story::{AnomalyPattern, NewerValueFate};
-use super::{ErasedCase, client, if_any, seconds};
+use super::patterns::{AnomalyPattern, NewerValueFate};
+use super::{ErasedCase, client, phrase_if_nonzero, seconds};
 use crate::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -27,26 +27,26 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             later,
             failed,
         } => {
-            let seen = capital(&describe(case, *observer)) + &made_of(observed, *is_part, value);
+            let seen = capitalize(&describe(case, *observer)) + &describe_phantom_origin(observed, *is_part, value);
             match failed {
                 Some(id) => format!(
                     "{seen}, but {}. The failed operation took effect.",
-                    had_failed(case, *id)
+                    describe_failure(case, *id)
                 ),
-                None => format!("{seen}, but {}.", never_written(case, value, *later)),
+                None => format!("{seen}, but {}.", describe_unwritten_value(case, value, *later)),
             }
         }
         AnomalyPattern::Repeated { value, ins, outs, .. } => {
             format!(
                 "The value {value} was enqueued {}, but dequeued {}.",
-                times(*ins),
-                times(*outs)
+                format_repeat_count(*ins),
+                format_repeat_count(*outs)
             )
         }
         AnomalyPattern::ExecutedTwice { operation, value } => format!(
             "{}. That is the value that this operation was itself writing, and no other client had tried to write \
              {value}, so the operation ran twice.",
-            capital(&describe(case, *operation)),
+            capitalize(&describe(case, *operation)),
         ),
         AnomalyPattern::Replaced {
             observer,
@@ -55,10 +55,10 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             new,
             fate,
         } => {
-            let gap = gap(&case.operations[*newer], &case.operations[*observer]);
+            let gap = format_time_between(&case.operations[*newer], &case.operations[*observer]);
             let shown = describe_evidence(case, *newer, new);
             let did = describe(case, *observer);
-            let lineage = made_from(branch, new);
+            let lineage = describe_derivation(branch, new);
             match fate {
                 NewerValueFate::Lost => {
                     let lineage = match branch.as_slice() {
@@ -67,12 +67,12 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
                     };
                     format!(
                         "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
-                        capital(&shown)
+                        capitalize(&shown)
                     )
                 }
                 NewerValueFate::Overwritten | NewerValueFate::Hidden => format!(
                     "{}, but {gap} before that, {shown}.{lineage} This is {}.",
-                    capital(&did),
+                    capitalize(&did),
                     match fate {
                         NewerValueFate::Hidden => "a stale read",
                         _ => "a lost update",
@@ -82,7 +82,7 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
         }
         AnomalyPattern::LostUpdate { first, second, from } => format!(
             "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
-            capital(&describe(case, *first)),
+            capitalize(&describe(case, *first)),
             describe(case, *second),
         ),
         AnomalyPattern::Crossed { one, other } => format!(
@@ -90,7 +90,7 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
              But {}, and then {}. This is {}.",
             one.value,
             other.value,
-            capital(&describe_evidence(case, other.early, &other.value)),
+            capitalize(&describe_evidence(case, other.early, &other.value)),
             describe(case, one.late),
             describe_evidence(case, one.early, &one.value),
             describe(case, other.late),
@@ -118,13 +118,13 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             };
             format!(
                 "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
-                capital(&client(late)),
+                capitalize(&client(late)),
                 seconds(late.invoked_ns),
                 client(early),
-                gap(early, late),
+                format_time_between(early, late),
             )
         }
-        AnomalyPattern::Lacks(missing) => lacks(case, missing),
+        AnomalyPattern::Lacks(missing) => describe_missing_elements(case, missing),
         AnomalyPattern::Other => {
             let key = case.partition.key.as_ref();
             let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
@@ -143,14 +143,14 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
                         client(operation)
                     )
                 }
-                None => format!("{no_order}: {}.", listed(case)),
+                None => format!("{no_order}: {}.", list_operations(case)),
             }
         }
     }
 }
 
 /// Describes a definite failure.
-fn had_failed(case: &ErasedCase<'_>, id: usize) -> String {
+fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
     let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
@@ -163,20 +163,24 @@ fn had_failed(case: &ErasedCase<'_>, id: usize) -> String {
 }
 
 /// Says that no client had written a value, which the operation `later` may have written afterwards.
-fn never_written(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
+fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let who = client(later);
         let when = seconds(later.invoked_ns);
         return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
-    match lookalike(case, value) {
-        Some(twin) => format!("only {} was written, never {}", with_kind(&twin), with_kind(value)),
+    match same_value_of_other_type(case, value) {
+        Some(twin) => format!(
+            "only {} was written, never {}",
+            format_with_type(&twin),
+            format_with_type(value)
+        ),
         None => format!("no client ever tried to write {value}"),
     }
 }
 
 /// Describes the elements that a read lacks, and when they had been acknowledged.
-fn lacks(case: &ErasedCase<'_>, missing: &Missing) -> String {
+fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String {
     let recorded = |index: usize| case.recorded(case.partition.entries[index]);
     let acknowledged = |index: usize| {
         let add = recorded(index);
@@ -188,7 +192,11 @@ fn lacks(case: &ErasedCase<'_>, missing: &Missing) -> String {
         .key
         .as_ref()
         .map_or_else(|| "the set".to_owned(), |key| format!("the set {key}"));
-    let begin = format!("{} read {of} at {}", capital(&client(read)), seconds(read.invoked_ns));
+    let begin = format!(
+        "{} read {of} at {}",
+        capitalize(&client(read)),
+        seconds(read.invoked_ns)
+    );
     let ((Some((first, added)), Some((_, last))), count) =
         ((missing.parts.first(), missing.parts.last()), missing.parts.len())
     else {
@@ -214,7 +222,7 @@ fn lacks(case: &ErasedCase<'_>, missing: &Missing) -> String {
 }
 
 /// Lists the first operations of a counterexample with their times, and counts the others.
-fn listed(case: &ErasedCase<'_>) -> String {
+fn list_operations(case: &ErasedCase<'_>) -> String {
     let entries = &case.minimal.entries;
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded(entry);
@@ -223,7 +231,7 @@ fn listed(case: &ErasedCase<'_>) -> String {
         let begin = seconds(operation.invoked_ns);
         format!("{label} by {} ({begin} to {end})", client(operation))
     });
-    listed.join(", ") + &if_any(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
+    listed.join(", ") + &phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
 }
 
 /// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
@@ -240,7 +248,7 @@ fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String 
 }
 
 /// Formats a count: `once`, `twice`, `3 times`.
-fn times(count: usize) -> String {
+fn format_repeat_count(count: usize) -> String {
     match count {
         1 => "once".to_owned(),
         2 => "twice".to_owned(),
@@ -249,7 +257,7 @@ fn times(count: usize) -> String {
 }
 
 /// Returns a written value that looks like `value` but has another type.
-fn lookalike(case: &ErasedCase<'_>, value: &Value) -> Option<Value> {
+fn same_value_of_other_type(case: &ErasedCase<'_>, value: &Value) -> Option<Value> {
     let plain = |value: &Value| value.as_text().map_or_else(|| value.to_string(), str::to_owned);
     let looks_alike = |other: &Value| other != value && plain(other) == plain(value);
     let written = case.partition.entries.iter().flat_map(|entry| {
@@ -259,7 +267,7 @@ fn lookalike(case: &ErasedCase<'_>, value: &Value) -> Option<Value> {
     written.into_iter().find(looks_alike)
 }
 
-fn with_kind(value: &Value) -> String {
+fn format_with_type(value: &Value) -> String {
     match value {
         Value::Int(_) => format!("the number {value}"),
         Value::Text(_) => format!("the string {value}"),
@@ -269,7 +277,7 @@ fn with_kind(value: &Value) -> String {
 }
 
 /// Describes how an observed value relates to one that no client wrote.
-fn made_of(observed: &Value, is_part: bool, value: &Value) -> String {
+fn describe_phantom_origin(observed: &Value, is_part: bool, value: &Value) -> String {
     match value {
         _ if observed == value => String::new(),
         Value::Text(part) if is_part => format!(", which contains {part:?}"),
@@ -279,12 +287,12 @@ fn made_of(observed: &Value, is_part: bool, value: &Value) -> String {
 }
 
 /// Returns a sentence on how the first value of `branch` derives from the last one, the old value, if they differ.
-fn made_from(branch: &[Value], new: &Value) -> String {
+fn describe_derivation(branch: &[Value], new: &Value) -> String {
     let [observed, between @ .., old] = branch else {
         return String::new();
     };
     let steps = between.iter().rev().join(", ");
-    let way = if_any(between.len(), |_| format!(" (through {steps})"));
+    let way = phrase_if_nonzero(between.len(), |_| format!(" (through {steps})"));
     format!(" The value {observed} derives from {old}{way}, which {new} had already replaced.")
 }
 
@@ -326,7 +334,7 @@ fn class_of(case: &ErasedCase<'_>, id: usize) -> Option<Class> {
 
 /// Formats the time between the end of one operation and the beginning of another: `2.4 s`, `213 ms`, `0.350 ms`. If
 /// the history has no times, it counts what stands in for them.
-fn gap(early: &Operation, late: &Operation) -> String {
+fn format_time_between(early: &Operation, late: &Operation) -> String {
     let end = early.completed_ns.unwrap_or(early.invoked_ns);
     if let Some(distance) = distance(end, late.invoked_ns) {
         return distance;
@@ -338,7 +346,7 @@ fn gap(early: &Operation, late: &Operation) -> String {
     }
 }
 
-pub(crate) fn capital(text: &str) -> String {
+pub(crate) fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     chars
         .next()

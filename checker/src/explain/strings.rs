@@ -4,33 +4,39 @@
 //! can be split into the parts that were added, which shows foreign and missing ones.
 
 use super::ErasedCase;
-use super::story::AnomalyPattern;
+use super::patterns::AnomalyPattern;
 use crate::spec::Class;
 use crate::spec::erased::Entry;
 use crate::tokens::Tokens;
 
 /// Returns the story if a read has a part that no one added, or lacks one.
 pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
-    let mut reads: Vec<(&Entry, String)> = case.minimal.entries.iter().filter_map(read).collect();
+    let mut reads: Vec<(&Entry, String)> = case.minimal.entries.iter().filter_map(as_successful_read).collect();
     reads.sort_by_key(|(entry, _)| std::cmp::Reverse(entry.end));
-    let phantom = reads.iter().find_map(|(entry, _)| phantom(case, entry));
-    phantom.or_else(|| reads.iter().find_map(|(entry, text)| missing(case, entry, text)))
+    let phantom = reads.iter().find_map(|(entry, _)| find_phantom_token(case, entry));
+    phantom.or_else(|| {
+        reads
+            .iter()
+            .find_map(|(entry, text)| find_missing_token(case, entry, text))
+    })
 }
 
 /// Returns the entry with its result if it is a read that succeeded.
-fn read(entry: &Entry) -> Option<(&Entry, String)> {
+fn as_successful_read(entry: &Entry) -> Option<(&Entry, String)> {
     Some((entry, entry.class().string_read().filter(|_| entry.is_required())?))
 }
 
 /// Finds a part of what `observer` read that no one had requested to add by its end, or only with a definite failure.
-pub fn phantom(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
+pub fn find_phantom_token(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern> {
     let whole = || case.partition.entries.iter().copied();
-    let (_, observed) = whole().find(|entry| entry.id == observer.id).and_then(read)?;
+    let (_, observed) = whole()
+        .find(|entry| entry.id == observer.id)
+        .and_then(as_successful_read)?;
     let tokens = Tokens::of(whole().filter(|entry| Some(entry.call) < observer.end))?;
     let rest = Some(tokens.split(&observed).1).filter(|rest| !rest.is_empty())?;
     let begins_rest = |entry: &Entry| entry.class().token().is_some_and(|token| rest.starts_with(&token));
     let appends_it = |entry: &Entry| matches!(entry.class(), Class::Grow(_)) && begins_rest(entry);
-    let failed = case.failure(observer, appends_it);
+    let failed = case.find_failed_operation(observer, appends_it);
     let later = whole().find(|entry| begins_rest(entry));
     let token = failed.as_ref().or(later).and_then(|entry| entry.class().token());
     Some(AnomalyPattern::Phantom {
@@ -44,11 +50,11 @@ pub fn phantom(case: &ErasedCase<'_>, observer: &Entry) -> Option<AnomalyPattern
 }
 
 /// Finds a part that had been added or read before `observer` read the string without it.
-fn missing(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<AnomalyPattern> {
+fn find_missing_token(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<AnomalyPattern> {
     let entries = &case.minimal.entries;
     let tokens = Tokens::of(entries)?;
     let (there, _) = tokens.split(text);
-    let added = tokens.only_added();
+    let added = tokens.append_only_tokens();
     let is_missing = |token: &str| !there.contains(&token);
     // A written part may have been replaced by the one that the string begins with.
     let is_replaced = |entry: &Entry| {
@@ -56,7 +62,7 @@ fn missing(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<Anomal
         writes.any(|other| !other.precedes(entry) && other.class().token().is_none_or(|token| text.starts_with(&token)))
     };
     let earlier = entries.iter().filter(|entry| entry.precedes(observer));
-    let earlier = earlier.filter_map(|entry| match (entry.class().token(), read(entry)) {
+    let earlier = earlier.filter_map(|entry| match (entry.class().token(), as_successful_read(entry)) {
         (Some(token), _) if is_missing(&token) => {
             (added.contains(&token) || !is_replaced(entry)).then_some((entry, true, token))
         }
@@ -80,7 +86,12 @@ fn missing(case: &ErasedCase<'_>, observer: &Entry, text: &str) -> Option<Anomal
 
 /// Returns true if the string went on without the token. If no one read it again, a stale read claims less.
 fn is_lost(case: &ErasedCase<'_>, observer: &Entry, token: &str) -> bool {
-    let reads = || case.partition.entries.iter().filter_map(|entry| read(entry));
+    let reads = || {
+        case.partition
+            .entries
+            .iter()
+            .filter_map(|entry| as_successful_read(entry))
+    };
     let Some((_, observed)) = reads().find(|(entry, _)| entry.id == observer.id) else {
         return false;
     };

@@ -8,7 +8,7 @@ use std::mem;
 use tribunal_history::{CauseCode, Completion, Event, ProcessId, Revision, Seq, Value};
 
 use super::{Draw, cause, invocation};
-use crate::requests::parse::{Call, named, read};
+use crate::requests::parse::{Call, function_and_input, read};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Kv, Op, Refusal, Txn, TxnRet};
 use crate::spec::fields::list;
@@ -137,7 +137,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
         match open[client].take() {
             None if begun == shape.requests => {}
             None => {
-                let (function, input) = world.request();
+                let (function, input) = world.random_request();
                 let request = PendingRequest {
                     process: ProcessId(begun as u32),
                     node: 1 + world.draw.below(3) as u16,
@@ -186,44 +186,44 @@ impl SimulatedStore {
     /// Lets a request take effect, and plants the violation that is due if it fits here.
     fn serve(&mut self, open: &mut PendingRequest) {
         let before = self.state.clone();
-        let mut done = self.answer(open.function, &open.input);
+        let mut done = self.respond(open.function, &open.input);
         let has_changed = self.state.revision() > before.revision();
         let is_answered = !open.is_lost;
         match self.wrong {
             Some(Planted::Twice) if has_changed => {
                 let between = self.state.revision();
-                let _ = self.answer(open.function, &open.input);
-                self.planted_if(self.state.revision() > between);
+                let _ = self.respond(open.function, &open.input);
+                self.mark_planted_if(self.state.revision() > between);
             }
             Some(Planted::Forgotten) if has_changed && is_answered => {
                 self.state = before;
-                self.planted_if(true);
+                self.mark_planted_if(true);
             }
             Some(Planted::Refused) if has_changed && is_answered => {
                 done = Err("refused");
-                self.planted_if(true);
+                self.mark_planted_if(true);
             }
             Some(Planted::Unfounded) if is_answered && done.is_ok() && open.function == "range" => {
                 done = Err(Refusal::Future.text());
-                self.planted_if(true);
+                self.mark_planted_if(true);
             }
             Some(Planted::Stale) if is_answered && !has_changed && before.revision() > 12 => {
                 let mut past = before.clone();
                 past.revert(before.revision() - 10);
                 let now = mem::replace(&mut self.state, past);
-                let stale = self.answer(open.function, &open.input);
+                let stale = self.respond(open.function, &open.input);
                 self.state = now;
                 let is_plain = open.function == "range" && open.input.get("serializable").is_none() && stale.is_ok();
                 if is_plain {
                     done = stale;
                 }
-                self.planted_if(is_plain);
+                self.mark_planted_if(is_plain);
             }
             Some(Planted::Changed) if is_answered => {
                 if let Ok((output, revision)) = &mut done {
-                    let is_changed = change(&mut self.draw, output);
+                    let is_changed = corrupt_output(&mut self.draw, output);
                     *revision = revision.map(|revision| revision + u64::from(!is_changed && has_changed));
-                    self.planted_if(is_changed || has_changed);
+                    self.mark_planted_if(is_changed || has_changed);
                 }
             }
             _ => {}
@@ -231,12 +231,12 @@ impl SimulatedStore {
         open.done = Some(done);
     }
 
-    fn planted_if(&mut self, is_planted: bool) {
+    fn mark_planted_if(&mut self, is_planted: bool) {
         self.wrong = self.wrong.filter(|_| !is_planted);
     }
 
     /// Answers a request as etcd does.
-    fn answer(&mut self, function: &str, input: &Value) -> RequestResult {
+    fn respond(&mut self, function: &str, input: &Value) -> RequestResult {
         match read(function, input).expect("it is made as it is read") {
             Call::Defragment => Ok((Value::Null, None)),
             Call::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
@@ -247,45 +247,45 @@ impl SimulatedStore {
                 self.compacted = Some(revision);
                 Ok((Value::Null, None))
             }
-            Call::Keys(txn, _) if txn.changes_twice() => Err(Refusal::Twice.text()),
+            Call::Keys(txn, _) if txn.changes_key_twice() => Err(Refusal::Twice.text()),
             Call::Keys(txn, _) if txn.may_be_stale() => {
                 // The member may lag behind, also with its compactions.
                 let mut member = self.state.clone();
                 member.revert(member.revision().saturating_sub(self.draw.below(4)).max(1));
                 let compacted = if self.draw.percent(50) { self.compacted } else { None };
-                done(function, input, &txn, &mut member, compacted)
+                execute_request(function, input, &txn, &mut member, compacted)
             }
-            Call::Keys(txn, _) => done(function, input, &txn, &mut self.state, self.compacted),
+            Call::Keys(txn, _) => execute_request(function, input, &txn, &mut self.state, self.compacted),
         }
     }
 
-    fn request(&mut self) -> (&'static str, Value) {
+    fn random_request(&mut self) -> (&'static str, Value) {
         match self.draw.below(100) {
-            0..45 => ("txn", self.txn(self.depth)),
-            45..65 => ("put", self.put()),
-            65..88 => ("range", self.range()),
-            88..94 => ("delete", self.delete()),
-            94..99 => ("compact", map(vec![("revision", self.revision().into())])),
-            _ => ("defragment", map(Vec::new())),
+            0..45 => ("txn", self.random_txn(self.depth)),
+            45..65 => ("put", self.random_put()),
+            65..88 => ("range", self.random_range()),
+            88..94 => ("delete", self.random_delete()),
+            94..99 => ("compact", map_value(vec![("revision", self.random_revision().into())])),
+            _ => ("defragment", map_value(Vec::new())),
         }
     }
 
     /// Returns a revision that is past, current, compacted or in the future.
-    fn revision(&mut self) -> i64 {
+    fn random_revision(&mut self) -> i64 {
         let newest = self.state.revision() as i64;
         (newest + 3 - self.draw.below(12) as i64).max(0)
     }
 
-    fn key(&mut self) -> Value {
+    fn random_key(&mut self) -> Value {
         format!("k{}", self.draw.below(self.keys)).into()
     }
 
     /// Returns the fields for one key, with a probability of `one` in a hundred, or for a range.
-    fn span(&mut self, one: u32) -> Vec<(&'static str, Value)> {
-        let mut fields = vec![("key", self.key())];
+    fn random_key_span(&mut self, one: u32) -> Vec<(&'static str, Value)> {
+        let mut fields = vec![("key", self.random_key())];
         if !self.draw.percent(one) {
             let end = match self.draw.below(3) {
-                0 => self.key(),
+                0 => self.random_key(),
                 _ => "l".into(),
             };
             fields.push(("end", end));
@@ -293,13 +293,13 @@ impl SimulatedStore {
         fields
     }
 
-    fn range(&mut self) -> Value {
-        let mut fields = self.span(40);
+    fn random_range(&mut self) -> Value {
+        let mut fields = self.random_key_span(40);
         if fields.len() > 1 && self.draw.percent(20) {
             fields[1].1 = "\0".into();
         }
         if self.draw.percent(40) {
-            fields.push(("revision", self.revision().into()));
+            fields.push(("revision", self.random_revision().into()));
         }
         if self.draw.percent(20) {
             fields.push(("serializable", true.into()));
@@ -315,15 +315,15 @@ impl SimulatedStore {
         match self.draw.below(12) {
             0 => fields.push(("keys_only", true.into())),
             1 => fields.push(("count_only", true.into())),
-            2 => fields.push(("min_mod", self.revision().into())),
-            3 => fields.push(("max_create", self.revision().into())),
+            2 => fields.push(("min_mod", self.random_revision().into())),
+            3 => fields.push(("max_create", self.random_revision().into())),
             _ => {}
         }
-        map(fields)
+        map_value(fields)
     }
 
-    fn put(&mut self) -> Value {
-        let mut fields = vec![("key", self.key())];
+    fn random_put(&mut self) -> Value {
+        let mut fields = vec![("key", self.random_key())];
         match self.draw.below(20) {
             0 | 1 => fields.push(("ignore_value", true.into())),
             kind => {
@@ -339,102 +339,111 @@ impl SimulatedStore {
         if self.draw.percent(30) {
             fields.push(("prev", true.into()));
         }
-        map(fields)
+        map_value(fields)
     }
 
-    fn delete(&mut self) -> Value {
-        let mut fields = self.span(60);
+    fn random_delete(&mut self) -> Value {
+        let mut fields = self.random_key_span(60);
         if self.draw.percent(30) {
             fields.push(("prev", true.into()));
         }
-        map(fields)
+        map_value(fields)
     }
 
-    fn txn(&mut self, depth: u32) -> Value {
-        let conditions = (0..self.draw.below(3)).map(|_| self.condition()).collect();
+    fn random_txn(&mut self, depth: u32) -> Value {
+        let conditions = (0..self.draw.below(3)).map(|_| self.random_condition()).collect();
         let mut branch = || {
             let parts = (0..self.draw.below(4)).map(|_| match self.draw.below(20) {
-                0..7 => map(vec![("range", self.range())]),
-                7..15 => map(vec![("put", self.put())]),
-                15..17 => map(vec![("delete", self.delete())]),
-                _ if depth > 0 => map(vec![("txn", self.txn(depth - 1))]),
-                _ => map(vec![("put", self.put())]),
+                0..7 => map_value(vec![("range", self.random_range())]),
+                7..15 => map_value(vec![("put", self.random_put())]),
+                15..17 => map_value(vec![("delete", self.random_delete())]),
+                _ if depth > 0 => map_value(vec![("txn", self.random_txn(depth - 1))]),
+                _ => map_value(vec![("put", self.random_put())]),
             });
             Value::List(parts.collect())
         };
         let then = branch();
         let otherwise = branch();
-        map(vec![
+        map_value(vec![
             ("if", Value::List(conditions)),
             ("then", then),
             ("else", otherwise),
         ])
     }
 
-    fn condition(&mut self) -> Value {
+    fn random_condition(&mut self) -> Value {
         let (of, to) = match self.draw.below(5) {
             0 => ("version", Value::Int(self.draw.below(4) as i64)),
-            1 => ("create", self.revision().into()),
-            2 => ("mod", self.revision().into()),
+            1 => ("create", self.random_revision().into()),
+            2 => ("mod", self.random_revision().into()),
             3 => ("value", format!("v{}", self.draw.below(self.values + 1)).into()),
             _ => ("lease", Value::Int(self.draw.below(2) as i64)),
         };
         let is = ["=", "!=", "<", ">"][self.draw.below(4) as usize];
-        let mut fields = self.span(80);
+        let mut fields = self.random_key_span(80);
         fields.extend([("of", of.into()), ("is", is.into()), ("to", to)]);
-        map(fields)
+        map_value(fields)
     }
 }
 
-fn map(fields: Vec<(&'static str, Value)>) -> Value {
+fn map_value(fields: Vec<(&'static str, Value)>) -> Value {
     Value::Map(fields.into_iter().collect())
 }
 
-fn done(function: &str, input: &Value, txn: &Txn, state: &mut EtcdKv, compacted: Option<u64>) -> RequestResult {
+fn execute_request(
+    function: &str,
+    input: &Value,
+    txn: &Txn,
+    state: &mut EtcdKv,
+    compacted: Option<u64>,
+) -> RequestResult {
     if let Some(refusal) = state.refusal(txn, compacted.unwrap_or(0)) {
         return Err(refusal.text());
     }
     let ret = state.invoke(&Op::Txn(txn.clone()));
     let answered = ret.txn.expect("it is not refused");
     let output = match function {
-        "txn" => txn_output(input, &answered),
-        _ => output(function, input, &answered.answers[0]),
+        "txn" => encode_txn_response(input, &answered),
+        _ => encode_response(function, input, &answered.answers[0]),
     };
     Ok((output, ret.revision))
 }
 
 /// Converts a response to its recorded form.
-fn output(function: &str, input: &Value, answer: &Answer) -> Value {
+fn encode_response(function: &str, input: &Value, answer: &Answer) -> Value {
     let tells_before = input.get("prev").is_some();
-    let kvs = |kvs: &[Kv]| Value::List(kvs.iter().map(kv).collect());
+    let kvs = |kvs: &[Kv]| Value::List(kvs.iter().map(encode_kv).collect());
     match answer {
-        Answer::Put { prev: Some(Some(prev)) } if tells_before => kv(prev),
+        Answer::Put { prev: Some(Some(prev)) } if tells_before => encode_kv(prev),
         Answer::Put { .. } => Value::Null,
         Answer::Delete { deleted, prev } => {
             let prev = prev.iter().filter(|_| tells_before).map(|prev| kvs(prev)).next();
             let prev = prev.unwrap_or(Value::List(Vec::new()));
-            map(vec![("deleted", (*deleted as i64).into()), ("prev", prev)])
+            map_value(vec![("deleted", (*deleted as i64).into()), ("prev", prev)])
         }
-        Answer::Txn(ret) if function == "txn" => txn_output(input, ret),
+        Answer::Txn(ret) if function == "txn" => encode_txn_response(input, ret),
         Answer::Txn(_) | Answer::Range { .. } => Value::map([
-            ("kvs", kvs(answer.shown())),
+            ("kvs", kvs(answer.kvs())),
             ("count", (answer.count().unwrap_or_default() as i64).into()),
             ("more", matches!(answer, Answer::Txn(ret) if ret.succeeded).into()),
         ]),
     }
 }
 
-fn txn_output(input: &Value, ret: &TxnRet) -> Value {
+fn encode_txn_response(input: &Value, ret: &TxnRet) -> Value {
     let parts = input.get(if ret.succeeded { "then" } else { "else" }).and_then(list);
-    let parts = parts.expect("both branches are there").iter().filter_map(named);
+    let parts = parts
+        .expect("both branches are there")
+        .iter()
+        .filter_map(function_and_input);
     let answers = parts
         .zip(&ret.answers)
-        .map(|((function, input), answer)| output(function, input, answer));
+        .map(|((function, input), answer)| encode_response(function, input, answer));
     let answers = Value::List(answers.collect());
-    map(vec![("succeeded", ret.succeeded.into()), ("answers", answers)])
+    map_value(vec![("succeeded", ret.succeeded.into()), ("answers", answers)])
 }
 
-fn kv(kv: &Kv) -> Value {
+fn encode_kv(kv: &Kv) -> Value {
     let number = |number: Option<u64>| Value::Int(number.unwrap_or_default() as i64);
     Value::List(vec![
         kv.key.as_str().into(),
@@ -448,7 +457,7 @@ fn kv(kv: &Kv) -> Value {
 }
 
 /// Alters a number or a value in an output; returns false if there is none.
-fn change(draw: &mut Draw, output: &mut Value) -> bool {
+fn corrupt_output(draw: &mut Draw, output: &mut Value) -> bool {
     match output {
         Value::List(list) if list.len() == 6 && matches!(list[2], Value::Int(_)) => {
             match &mut list[1 + draw.below(5) as usize] {
@@ -458,7 +467,7 @@ fn change(draw: &mut Draw, output: &mut Value) -> bool {
             }
             true
         }
-        Value::List(list) => list.iter_mut().any(|value| change(draw, value)),
+        Value::List(list) => list.iter_mut().any(|value| corrupt_output(draw, value)),
         Value::Map(fields) => {
             let mut all: Vec<(String, Value)> = fields
                 .iter()
@@ -470,7 +479,7 @@ fn change(draw: &mut Draw, output: &mut Value) -> bool {
                     true
                 }
                 Value::Bool(_) => false,
-                _ => name != "more" && change(draw, value),
+                _ => name != "more" && corrupt_output(draw, value),
             });
             *fields = all.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
             is_changed

@@ -55,7 +55,7 @@ pub fn list_transactions(shape: &Shape) -> Vec<Event> {
                     element += 1;
                     steps.push((key, draw.percent(50).then_some(element)));
                 }
-                let input = steps.iter().map(|(key, appended)| step(*key, *appended, None));
+                let input = steps.iter().map(|(key, appended)| encode_step(*key, *appended, None));
                 let request = ("txn", Value::List(input.collect()));
                 events.push(invocation(seq, time_ns, process, 1 + (client % 3) as u16, request));
                 clients[client] = Some(RunningTransaction::Open(steps));
@@ -114,14 +114,14 @@ fn execute_steps(steps: &[(i64, Option<i64>)], lists: &mut BTreeMap<i64, Vec<i64
         let list = lists.entry(*key).or_default();
         match appended {
             Some(element) => list.push(*element),
-            None => return step(*key, None, Some(&list[..list.len().saturating_sub(behind)])),
+            None => return encode_step(*key, None, Some(&list[..list.len().saturating_sub(behind)])),
         }
-        step(*key, *appended, None)
+        encode_step(*key, *appended, None)
     });
     done.collect()
 }
 
-fn step(key: i64, appended: Option<i64>, read: Option<&[i64]>) -> Value {
+fn encode_step(key: i64, appended: Option<i64>, read: Option<&[i64]>) -> Value {
     let read = read.map(|list| Value::List(list.iter().map(|element| (*element).into()).collect()));
     Value::List(match appended {
         Some(element) => vec!["append".into(), key.into(), element.into()],
@@ -145,7 +145,7 @@ mod tests {
     use crate::{Options, check};
 
     #[test]
-    fn they_are_as_they_are_called() {
+    fn generated_transactions_get_expected_verdicts() {
         for (wrong, expected) in [
             (Wrong::Nothing, Outcome::Pass),
             (Wrong::Stale, Outcome::Fail),

@@ -21,7 +21,7 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{capital, client, seconds};
+use crate::explain::{capitalize, client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the bank workload.
@@ -58,16 +58,16 @@ impl Invariant for Bank {
             {
                 return Err(Fields::named(Self::NAME, read).wrong_output(EXPECTED));
             }
-            check_funded(&reads, found);
+            check_initially_funded(&reads, found);
         } else {
-            check_empty(&reads, found);
+            check_initially_empty(&reads, found);
         }
         Ok(())
     }
 }
 
 /// Checks accounts that start empty.
-fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
+fn check_initially_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
     found.holds.push("every read shows the same total, 0".to_owned());
     for (read, accounts) in reads.iter().filter(|(_, accounts)| accounts.total != 0) {
         let sentence = format!(
@@ -82,7 +82,7 @@ fn check_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantRes
 }
 
 /// Checks accounts that start with money, by Jepsen's rules.
-fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
+fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantResults<'a>) {
     let mut by_total: BTreeMap<i128, Vec<&(&'a Operation, Accounts)>> = BTreeMap::new();
     for entry @ (read, accounts) in reads {
         if accounts.count > 0 {
@@ -93,7 +93,7 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantRe
                 NodeId::UNKNOWN => "",
                 _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
-            let who = capital(&client(read));
+            let who = capitalize(&client(read));
             let when = seconds(read.invoked_ns);
             let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
             found.violated(AnomalyClass::WrongAnswer, &[read], sentence);
@@ -114,7 +114,7 @@ fn check_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut InvariantRe
         let sentence = match accounts.count {
             0 => format!(
                 "{} read no accounts at {when}, but {} read {} at {other_when}.",
-                capital(&client(read)),
+                capitalize(&client(read)),
                 client(other),
                 plural(others.count, "account")
             ),

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{capital, client, seconds};
+use crate::explain::{capitalize, client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the causal-reverse workload.
@@ -57,13 +57,13 @@ impl Invariant for CausalReverse {
                 _ => return Err(Fields::named(Self::NAME, read).wrong_output("a list of all values as output")),
             };
             found.reads += 1;
-            look(read, seen, &writes, &acknowledged, found);
+            find_reversed_inserts(read, seen, &writes, &acknowledged, found);
         }
         Ok(())
     }
 }
 
-fn look<'a>(
+fn find_reversed_inserts<'a>(
     read: &'a Operation,
     seen: &[Value],
     writes: &BTreeMap<&Value, &'a Operation>,
@@ -72,7 +72,7 @@ fn look<'a>(
 ) {
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {
-        let who = capital(&client(read));
+        let who = capitalize(&client(read));
         let when = seconds(read.invoked_ns);
         match writes.get(value) {
             Some(write) if write.ending == Ending::Fail => found.violated(
@@ -118,7 +118,7 @@ fn look<'a>(
             format!(
                 "{} saw {value} but not {missing} at {}, although the write of {missing} was acknowledged to {} \
                  at {}, before {} started to write {value} at {}.",
-                capital(&client(read)),
+                capitalize(&client(read)),
                 seconds(read.invoked_ns),
                 client(write),
                 seconds(write.completed_ns.unwrap_or(write.invoked_ns)),

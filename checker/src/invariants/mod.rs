@@ -17,7 +17,7 @@ use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled};
 use crate::spec::ParseOperation;
 use crate::spec::fields::label;
-use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, ensure_supported_model};
 
 pub(crate) mod bank;
 mod causal_reverse;
@@ -60,14 +60,14 @@ impl<'a> InvariantResults<'a> {
     pub fn violated(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
         let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
         let anomaly = Anomaly::new(class, operations.iter().map(index), sentence);
-        self.violations.push(anomaly.on(self.key).proved(true));
+        self.violations.push(anomaly.on(self.key).with_confirmation(true));
     }
 }
 
 /// Checks a history by an invariant, each key separately.
 pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let model = Consistency::Invariant;
-    only(&[model], I::NAME, options)?;
+    ensure_supported_model(&[model], I::NAME, options)?;
     let operations = pair(events)?;
     let (found, by_key) = check_each_key::<I>(&operations)?;
     let findings = found.violations.iter().take(options.findings_max).map(|anomaly| {
@@ -80,7 +80,7 @@ pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result
         reads: found.reads,
         engine: "invariant".to_owned(),
         findings: findings.collect(),
-        ..HistoryVerdict::counted(I::NAME, model, &operations)
+        ..HistoryVerdict::from_counts(I::NAME, model, &operations)
     };
     verdict.detail = verdict.counts();
     match found.violations.len() {
@@ -102,10 +102,12 @@ pub(crate) fn is_violated<I: Invariant>(operations: &[Operation]) -> Result<bool
     Ok(!check_each_key::<I>(operations)?.0.violations.is_empty())
 }
 
-type ByKey<'a> = BTreeMap<Option<&'a str>, Vec<&'a Operation>>;
+type OperationsByKey<'a> = BTreeMap<Option<&'a str>, Vec<&'a Operation>>;
 
-fn check_each_key<I: Invariant>(operations: &[Operation]) -> Result<(InvariantResults<'_>, ByKey<'_>), ParseOperation> {
-    let mut by_key: ByKey<'_> = BTreeMap::new();
+fn check_each_key<I: Invariant>(
+    operations: &[Operation],
+) -> Result<(InvariantResults<'_>, OperationsByKey<'_>), ParseOperation> {
+    let mut by_key: OperationsByKey<'_> = BTreeMap::new();
     for operation in operations {
         let key = operation.input.get("key").and_then(Value::as_text);
         by_key.entry(key).or_default().push(operation);

@@ -90,15 +90,15 @@ impl Invariant for TotalQueue {
         let mut unchecked = 0;
         let is_acknowledged = |one: &&&Operation| one.function == "enqueue" && one.ending == Ending::Ok;
         let first = operations.iter().find(is_acknowledged);
-        let is_drained = first.is_some_and(|first| drains.iter().any(|drain| ended(drain) > first.invoked));
+        let is_drained = first.is_some_and(|first| drains.iter().any(|drain| last_event_seq(drain) > first.invoked));
         let is_unused = first.is_none() && values.values().all(|known| known.outs.is_empty());
         for (value, known) in values {
             let ValueOperations { ins, outs } = &known;
             let first_in = ins.iter().find(|one| one.ending != Ending::Fail);
-            let first_out = outs.iter().min_by_key(|out| ended(out));
-            if let Some(out) = first_out.filter(|out| first_in.is_none_or(|one| one.invoked > ended(out))) {
+            let first_out = outs.iter().min_by_key(|out| last_event_seq(out));
+            if let Some(out) = first_out.filter(|out| first_in.is_none_or(|one| one.invoked > last_event_seq(out))) {
                 let (class, why) = match ins.first() {
-                    Some(first) if first.invoked < ended(out) => (
+                    Some(first) if first.invoked < last_event_seq(out) => (
                         AnomalyClass::FailedTookEffect,
                         "although its enqueue had definitely failed",
                     ),
@@ -122,22 +122,22 @@ impl Invariant for TotalQueue {
                     unchecked += usize::from(known.outs.is_empty());
                     continue;
                 };
-                match outs.pop_if(|out| ended(out) > one.invoked) {
+                match outs.pop_if(|out| last_event_seq(out) > one.invoked) {
                     Some(_) => {}
                     None => lost.push((value, one, drain)),
                 }
             }
         }
-        lost.sort_by_key(|(.., drain)| ended(drain));
+        lost.sort_by_key(|(.., drain)| last_event_seq(drain));
         // An operation that may have removed a missing value must have begun before the drain ended that missed it.
         let mut takers = dequeues.iter().peekable();
         let mut taken = 0;
         let mut free = 0;
         for (value, enqueue, drain) in lost {
-            while takers.next_if(|began| **began < ended(drain)).is_some() {
+            while takers.next_if(|began| **began < last_event_seq(drain)).is_some() {
                 free += 1;
             }
-            if free > 0 || open_drain.is_some_and(|began| began < ended(drain)) {
+            if free > 0 || open_drain.is_some_and(|began| began < last_event_seq(drain)) {
                 free = usize::saturating_sub(free, 1);
                 taken += 1;
                 continue;
@@ -179,15 +179,15 @@ impl Invariant for TotalQueue {
 impl TotalQueue {
     /// Returns the number of values that would be lost if a drain found the queue empty after these operations.
     pub(crate) fn missing(mut operations: Vec<Operation>) -> usize {
-        let Some(last) = operations.iter().max_by_key(|operation| ended(operation)) else {
+        let Some(last) = operations.iter().max_by_key(|operation| last_event_seq(operation)) else {
             return 0;
         };
         operations.push(Operation {
             function: "drain".to_owned(),
             input: Value::Null,
-            invoked: Seq(ended(last).0 + 1),
+            invoked: Seq(last_event_seq(last).0 + 1),
             ending: Ending::Ok,
-            completed: Some(Seq(ended(last).0 + 2)),
+            completed: Some(Seq(last_event_seq(last).0 + 2)),
             output: Value::Null,
             ..last.clone()
         });
@@ -198,6 +198,6 @@ impl TotalQueue {
 }
 
 /// Returns the end of an operation, or its beginning if it has none.
-fn ended(operation: &Operation) -> Seq {
+fn last_event_seq(operation: &Operation) -> Seq {
     operation.completed.unwrap_or(operation.invoked)
 }

@@ -24,10 +24,10 @@ pub fn try_every_order_from<S: Spec>(start: &S, entries: &[Entry<S>]) -> bool {
         "{} entries have too many orders",
         entries.len()
     );
-    try_from(entries, &mut vec![false; entries.len()], start)
+    can_linearize_rest(entries, &mut vec![false; entries.len()], start)
 }
 
-fn try_from<S: Spec>(entries: &[Entry<S>], linearized: &mut [bool], state: &S) -> bool {
+fn can_linearize_rest<S: Spec>(entries: &[Entry<S>], linearized: &mut [bool], state: &S) -> bool {
     if (0..entries.len()).all(|i| linearized[i] || !entries[i].is_required()) {
         return true;
     }
@@ -38,7 +38,7 @@ fn try_from<S: Spec>(entries: &[Entry<S>], linearized: &mut [bool], state: &S) -
             continue;
         }
         linearized[i] = true;
-        let explained = try_from(entries, linearized, &next);
+        let explained = can_linearize_rest(entries, linearized, &next);
         linearized[i] = false;
         if explained {
             return true;
@@ -90,9 +90,9 @@ impl ExhaustiveSearch {
         }
         let before: Vec<u64> = entries
             .iter()
-            .map(|entry| bits(entries, |other| other.precedes(entry)))
+            .map(|entry| bitmask_where(entries, |other| other.precedes(entry)))
             .collect();
-        let required = bits(entries, Entry::is_required);
+        let required = bitmask_where(entries, Entry::is_required);
         let mut walk = Self {
             came_from: vec![None],
             last: 0,
@@ -127,7 +127,7 @@ impl ExhaustiveSearch {
     }
 }
 
-fn bits<S: Spec>(entries: &[Entry<S>], holds: impl Fn(&Entry<S>) -> bool) -> u64 {
+fn bitmask_where<S: Spec>(entries: &[Entry<S>], holds: impl Fn(&Entry<S>) -> bool) -> u64 {
     entries
         .iter()
         .enumerate()

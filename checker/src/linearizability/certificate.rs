@@ -113,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn a_linearization_passes_with_or_without_what_is_indeterminate() {
+    fn accepts_order_with_or_without_indeterminate_operations() {
         assert_eq!(verify(&entries(), &[0, 1, 2]), Ok(()));
         assert_eq!(verify(&entries(), &[0, 1, 2, 3]), Ok(()));
     }
 
     #[test]
-    fn every_kind_of_wrong_order_is_refused() {
+    fn rejects_each_kind_of_invalid_order() {
         let wrong = |order: &[u32]| verify(&entries(), order).expect_err("a wrong order");
         assert_eq!(wrong(&[0, 1, 7]), CertificateError::NoSuchEntry(7));
         assert_eq!(wrong(&[0, 1, 2, 1]), CertificateError::Twice(1));

@@ -5,6 +5,11 @@
 //! leaves no choice but the moments, and each operation takes the earliest one that its level allows. If that is after
 //! its end, no linearization exists.
 //!
+//! ```text
+//! level 0     between     level 1     between         level 2
+//! read {}     add a       read {a}    add b, add c    read {a, b, c}
+//! ```
+//!
 //! Neither result rests on the assumption that the object is a set: an order is replayed, and a counterexample of a few
 //! operations is confirmed by trying every order.
 
@@ -12,14 +17,14 @@ use std::collections::BTreeSet;
 
 use tribunal_history::Value;
 
-use super::{Entry, Linearization, QuickMap, brute};
+use super::{Entry, FastHashMap, Linearization, brute};
 use crate::spec::{Class, Spec};
 
 /// Returns a linearization, or a few operations that have none; `None` if the entries are not those of such a set. They
 /// are in order of invocation.
 pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearization, Vec<Entry<S>>>> {
     let parts = |index: usize| S::parts(&entries[index].op, entries[index].ret.as_ref());
-    let mut elements: QuickMap<Value, Element> = QuickMap::default();
+    let mut elements: FastHashMap<Value, Element> = FastHashMap::default();
     let mut additions = Vec::new();
     let mut reads = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
@@ -44,7 +49,7 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
     reads.sort_unstable();
     let levels: Vec<&[(usize, usize)]> = reads.chunk_by(|one, other| one.0 == other.0).collect();
     // Restricts these operations, and the first additions of these elements, to the elements.
-    let refute = |mut shown: Vec<usize>, kept: Vec<Value>, elements: &QuickMap<Value, Element>| {
+    let refute = |mut shown: Vec<usize>, kept: Vec<Value>, elements: &FastHashMap<Value, Element>| {
         shown.extend(
             kept.iter()
                 .filter_map(|part| elements.get(part))

@@ -158,7 +158,7 @@ mod tests {
     use crate::spec::{CasRegister, Kv, cas_register};
 
     #[test]
-    fn lists_are_decided() {
+    fn deprecated_list_engine_still_decides() {
         let entry = |action, ret, call| Entry::<Kv> {
             id: 0,
             op: Op {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn registers_of_few_values_are_searched_as_they_were() {
+    fn deprecated_register_engines_still_decide() {
         for (read, expected) in [(2, Answer::Linearizable(vec![0, 1, 2])), (1, Answer::NotLinearizable)] {
             let entries = register(read);
             let partition = Partition::new(None, &entries);

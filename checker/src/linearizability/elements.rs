@@ -1,6 +1,10 @@
 //! Refutes the history of an object to which parts are only added, such as the elements of a set: a part that had been
 //! added, and that a later read lacks, is already a proof.
 //!
+//! ```text
+//! |- add a -|  |- add b -|  |- read {b} -|      two elements had been added, and the read has one of them
+//! ```
+//!
 //! All reads are checked in one pass, by counting how many of the parts that had been added by then each of them
 //! returns. So a history in which nothing is missing costs no more than reading it once.
 
@@ -8,7 +12,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::Value;
 
-use super::{Entry, QuickMap, initial};
+use super::{Entry, FastHashMap, initial};
 use crate::spec::{Class, Spec};
 
 /// Parts that a read lacks.
@@ -28,7 +32,7 @@ pub struct Missing {
 /// operation may remove parts. The entries are in order of invocation.
 pub fn missing<S: Spec>(entries: &[&Entry<S>]) -> Option<Missing> {
     // The first addition of each part that ended, and all additions that ended.
-    let mut ends: QuickMap<Value, (u64, usize)> = QuickMap::default();
+    let mut ends: FastHashMap<Value, (u64, usize)> = FastHashMap::default();
     let mut additions: Vec<(u64, usize, Value)> = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         if S::is_read(&entry.op, entry.ret.as_ref()) {
@@ -83,15 +87,15 @@ pub fn missing<S: Spec>(entries: &[&Entry<S>]) -> Option<Missing> {
         added: added_before(entries[read].call),
         is_lost,
     })
-    .filter(|missing| contradicts(entries, missing))
+    .filter(|missing| spec_rejects_pair(entries, missing))
 }
 
 /// Returns the addition of the first missing part and the read that lacks it, which have no legal order.
 pub fn counterexample<S: Spec>(entries: &[&Entry<S>]) -> Option<Vec<Entry<S>>> {
-    pair(entries, &missing(entries)?)
+    conflicting_pair(entries, &missing(entries)?)
 }
 
-fn pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> Option<Vec<Entry<S>>> {
+fn conflicting_pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> Option<Vec<Entry<S>>> {
     let (part, add) = missing.parts.first()?;
     let kept = BTreeSet::from([part.clone()]);
     let alone = |index: usize| entries[index].within(&kept);
@@ -99,8 +103,8 @@ fn pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> Option<Vec<Entry<S
 }
 
 /// Returns true if the specification itself refuses the two in the only order that they have.
-fn contradicts<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> bool {
-    pair(entries, missing).is_some_and(|pair| {
+fn spec_rejects_pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> bool {
+    conflicting_pair(entries, missing).is_some_and(|pair| {
         let mut state: S = initial(&pair);
         !pair.iter().all(|entry| entry.step(&mut state))
     })
@@ -132,7 +136,7 @@ mod tests {
         }
     }
 
-    fn found(entries: &[Entry<Set>]) -> Option<(u64, Vec<i64>, usize, bool)> {
+    fn find_missing_summary(entries: &[Entry<Set>]) -> Option<(u64, Vec<i64>, usize, bool)> {
         let entries: Vec<&Entry<Set>> = entries.iter().collect();
         let Missing {
             read,
@@ -145,14 +149,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_added_and_is_not_there_later_is_missing() {
+    fn finds_added_element_missing_from_later_read() {
         let adds = [
             add(1, 0, Some(1)),
             add(2, 2, Some(9)),
             add(3, 3, None),
             add(4, 4, Some(5)),
         ];
-        let with = |reads: &[Entry<Set>]| found(&[&adds, reads].concat());
+        let with = |reads: &[Entry<Set>]| find_missing_summary(&[&adds, reads].concat());
         // 2 was still being added, and 3 is indeterminate.
         assert_eq!(with(&[read(&[1, 4], 6, 7)]), None);
         assert_eq!(

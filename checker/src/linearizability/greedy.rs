@@ -5,6 +5,14 @@
 //! operations as they are. The walk linearizes the operations that may come next in order of their ends, a read as soon
 //! as it fits, and an indeterminate operation only where nothing else leads on.
 //!
+//! ```text
+//! A: |--- write 1 ---|
+//! B:    |--- write 2 ---|
+//! C:                       |- read 1 -|
+//! ```
+//!
+//! The walk tries A, B and is stuck at C. It undoes both choices, and succeeds with B, A, C.
+//!
 //! Where it is stuck it backtracks, but not far, and remembers the operation that it could not linearize: alternatives
 //! that lead to it are tried first. An operation without alternatives, as most are if the store is not too busy, is
 //! linearized at once and skipped when backtracking. The walk remembers no failures, so its step limit grows with its
@@ -16,7 +24,7 @@ use std::hint::black_box;
 
 use tribunal_history::Value;
 
-use super::prefix_conflict::{self, Conflicts};
+use super::prefix_conflict::{self, ConflictFinder};
 use super::{Entry, initial};
 use crate::spec::{Class, Spec};
 
@@ -66,17 +74,18 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
         is_guided: true,
         grows: None,
         checked_until: 0,
-        conflicts: Conflicts::new(entries),
+        conflicts: ConflictFinder::new(entries),
         refuted_at: None,
         steps: 0,
     };
-    walk.admit();
+    walk.open_concurrent_operations();
+
     let result = match walk.run() {
         true => Ok(walk.order),
         false => Err(Stuck {
             is_refuted: walk.finds_conflict(),
             grows: walk.grows == Some(true),
-            blocked: walk.refuted_at.or(walk.blocked()),
+            blocked: walk.refuted_at.or(walk.blocked_entry()),
         }),
     };
     (result, walk.steps)
@@ -104,7 +113,7 @@ struct GreedySearch<'a, S: Spec> {
     grows: Option<bool>,
     /// The history was checked for contradictions up to this entry.
     checked_until: usize,
-    conflicts: Conflicts<'a, S>,
+    conflicts: ConflictFinder<'a, S>,
     /// An entry that contradicts an earlier one.
     refuted_at: Option<u32>,
     steps: u64,
@@ -165,24 +174,29 @@ struct TriedAlternatives {
 impl<S: Spec> GreedySearch<'_, S> {
     fn run(&mut self) -> bool {
         let mut furthest = 0;
-        let mut steps_there = 0;
+        let mut steps_at_furthest = 0;
         let mut tried = TriedAlternatives::default();
+
         while !self.open.is_empty() {
-            let is_alone = self.open.len() == 1 && tried == TriedAlternatives::default();
-            if is_alone && self.advance_alone() || self.advance(tried) {
+            let is_forced = self.open.len() == 1 && tried == TriedAlternatives::default();
+            if is_forced && self.linearize_forced_operations() || self.advance(tried) {
                 tried = TriedAlternatives::default();
                 if self.order.len() > furthest {
                     furthest = self.order.len();
-                    steps_there = self.steps;
+                    steps_at_furthest = self.steps;
                     self.stuck_at.clear();
                     self.is_guided = true;
                 }
                 continue;
             }
-            if self.steps > self.allowed(furthest) || self.steps > steps_there + STALLED_STEPS && self.finds_conflict()
+
+            // Nothing fits here. Give up if the steps are spent, or if the history provably has no linearization.
+            if self.steps > self.step_limit(furthest)
+                || self.steps > steps_at_furthest + STALLED_STEPS && self.finds_conflict()
             {
                 return false;
             }
+
             tried = match self.backtrack() {
                 Some(before) => before,
                 // Try once more from here, with all alternatives.
@@ -194,16 +208,19 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Returns the operation that could not be linearized at the furthest point.
-    fn blocked(&self) -> Option<u32> {
+    fn blocked_entry(&self) -> Option<u32> {
         self.stuck_at.first().map(|(blocked, _)| *blocked)
     }
 
     /// Returns true if operations around the hard spot contradict each other. Checks each part of the history once.
     fn finds_conflict(&mut self) -> bool {
-        if let Some(blocked) = self.blocked().filter(|blocked| *blocked as usize >= self.checked_until) {
+        if let Some(blocked) = self
+            .blocked_entry()
+            .filter(|blocked| *blocked as usize >= self.checked_until)
+        {
             self.checked_until = blocked as usize + prefix_conflict::AROUND;
             if self.grows == Some(true) {
-                self.refuted_at = self.conflicts.around(blocked);
+                self.refuted_at = self.conflicts.find_near(blocked);
             }
         }
         self.refuted_at.is_some()
@@ -211,60 +228,64 @@ impl<S: Spec> GreedySearch<'_, S> {
 
     /// Returns the steps that may be taken before the walk gets further than `furthest`. They grow with the progress
     /// made, so hopeless starts end early.
-    fn allowed(&self, furthest: usize) -> u64 {
+    fn step_limit(&self, furthest: usize) -> u64 {
         let likely = self.entries.len().min(STEPS_EACH * furthest + INITIAL_PROGRESS);
         (STEPS_EACH * (likely + furthest)) as u64
     }
 
     /// Linearizes the only operation that may come next, and those after it as long as each of them is alone and fits.
     /// Returns whether any did. If nothing is indeterminate either, there is no choice to undo.
-    fn advance_alone(&mut self) -> bool {
-        let begun = self.order.len();
+    fn linearize_forced_operations(&mut self) -> bool {
+        let length_before = self.order.len();
         let Some(mut index) = self.open.pop() else {
             return false;
         };
+
         loop {
             self.steps += 1;
             let entry = self.entries[index as usize];
             let summary = &self.summaries[index as usize];
-            let is_done = match summary.only_reads {
+            let is_legal = match summary.only_reads {
                 true => entry.step(&mut self.state),
-                false => self.change_alone(entry, summary.is_read),
+                false => self.apply_forced_operation(entry, summary.is_read),
             };
-            if !is_done {
+            if !is_legal {
                 self.open.push(index);
                 break;
             }
+
             self.order.push(index);
-            if !self.is_next_alone() {
-                self.admit();
+            if !self.is_next_forced() {
+                self.open_concurrent_operations();
                 break;
             }
             index = self.admitted as u32;
             self.admitted += 1;
         }
-        self.order.len() > begun
+
+        self.order.len() > length_before
     }
 
     /// Applies an operation that has no alternatives but indeterminate ones; returns whether that is legal.
-    fn change_alone(&mut self, entry: &Entry<S>, is_read: bool) -> bool {
+    fn apply_forced_operation(&mut self, entry: &Entry<S>, is_read: bool) -> bool {
         let before = self.state.clone();
         if !entry.step(&mut self.state) {
             self.state = before;
             return false;
         }
+
         if !self.indeterminate.is_empty() && !is_read {
             let tried = TriedAlternatives {
                 open: 1,
                 indeterminate: None,
             };
-            self.remember(before, tried);
+            self.push_choice_point(before, tried);
         }
         true
     }
 
     /// Returns true if the next operation ends before another one begins.
-    fn is_next_alone(&self) -> bool {
+    fn is_next_forced(&self) -> bool {
         match &self.summaries[self.admitted..] {
             [next, other, ..] => next.end.is_some_and(|end| other.call > end),
             [next] => next.end.is_some(),
@@ -275,11 +296,11 @@ impl<S: Spec> GreedySearch<'_, S> {
     /// Linearizes one more operation that was not tried yet; returns false if there is none.
     fn advance(&mut self, mut tried: TriedAlternatives) -> bool {
         if tried.indeterminate.is_none() {
-            match self.next_open(tried.open) {
+            match self.choose_open_operation(tried.open) {
                 Some(NextOperation::Read { index }) => {
                     let entry = self.open.remove(index);
                     self.order.push(entry);
-                    self.admit();
+                    self.open_concurrent_operations();
                     return true;
                 }
                 Some(NextOperation::Choice { index, state }) => {
@@ -291,9 +312,11 @@ impl<S: Spec> GreedySearch<'_, S> {
                 None => {}
             }
             if tried.open == 0 {
-                self.note_stuck();
+                self.record_stuck_operation();
             }
         }
+
+        // No required operation is left to try, so look for an indeterminate one that unblocks the walk.
         let op = |index: usize| &self.entries[self.indeterminate[index] as usize].op;
         for index in (0..tried.indeterminate.unwrap_or(self.indeterminate.len())).rev() {
             self.steps += 1;
@@ -313,7 +336,7 @@ impl<S: Spec> GreedySearch<'_, S> {
 
     /// Chooses the next open operation: one that changes nothing, or one that leads to where the walk was stuck, or the
     /// one that ends first.
-    fn next_open(&mut self, tried: u128) -> Option<NextOperation<S>> {
+    fn choose_open_operation(&mut self, tried: u128) -> Option<NextOperation<S>> {
         let is_stuck = !self.stuck_at.is_empty();
         let mut found = None;
         let mut unblocks = false;
@@ -321,6 +344,7 @@ impl<S: Spec> GreedySearch<'_, S> {
             if tried >> index & 1 == 1 {
                 continue;
             }
+
             self.steps += 1;
             let entry = &self.entries[self.open[index] as usize];
             let summary = &self.summaries[self.open[index] as usize];
@@ -330,6 +354,7 @@ impl<S: Spec> GreedySearch<'_, S> {
                     false => continue,
                 }
             }
+
             let mut state = self.state.clone();
             if !entry.step(&mut state) {
                 continue;
@@ -340,6 +365,7 @@ impl<S: Spec> GreedySearch<'_, S> {
                     false => NextOperation::Choice { index, state },
                 });
             }
+
             if is_stuck && !unblocks && self.unblocks_stuck_operation(&state) {
                 unblocks = true;
                 found = Some(NextOperation::Choice { index, state });
@@ -364,10 +390,11 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Remembers the operation that must be linearized next and cannot be.
-    fn note_stuck(&mut self) {
+    fn record_stuck_operation(&mut self) {
         let entries = self.entries;
         let adds = |entry: &&Entry<S>| matches!(entry.class(), Class::Grow(_));
         self.grows.get_or_insert_with(|| entries.iter().any(adds));
+
         let blocked = self.open[0];
         let is_new = self.stuck_at.iter().all(|(other, _)| *other != blocked);
         if is_new && self.stuck_at.len() < STUCK_MAX {
@@ -387,13 +414,13 @@ impl<S: Spec> GreedySearch<'_, S> {
 
     fn linearize(&mut self, entry: u32, tried: TriedAlternatives, next: S) {
         let before = std::mem::replace(&mut self.state, next);
-        self.remember(before, tried);
+        self.push_choice_point(before, tried);
         self.order.push(entry);
-        self.admit();
+        self.open_concurrent_operations();
     }
 
     /// Remembers the current choice, and the state before it.
-    fn remember(&mut self, state: S, tried: TriedAlternatives) {
+    fn push_choice_point(&mut self, state: S, tried: TriedAlternatives) {
         if self.choices.len() == UNDO_MAX {
             self.choices.pop_front();
         }
@@ -408,17 +435,19 @@ impl<S: Spec> GreedySearch<'_, S> {
     /// Undoes the last choice and everything after it. Returns the alternatives tried there.
     fn backtrack(&mut self) -> Option<TriedAlternatives> {
         let choice = self.choices.pop_back()?;
-        let was_there = |entry: &u32| (*entry as usize) < choice.admitted;
+        // Operations that were opened after the choice will be opened again when the walk reaches them.
+        let was_admitted = |entry: &u32| (*entry as usize) < choice.admitted;
         if choice.admitted < self.admitted {
-            self.open.retain(was_there);
-            self.indeterminate.retain(was_there);
+            self.open.retain(was_admitted);
+            self.indeterminate.retain(was_admitted);
             self.admitted = choice.admitted;
         }
+
         self.state = choice.state;
         for index in choice.before..self.order.len() {
             let entry = self.order[index];
-            if was_there(&entry) {
-                self.open_up(entry);
+            if was_admitted(&entry) {
+                self.add_open_operation(entry);
             }
         }
         self.order.truncate(choice.before);
@@ -426,7 +455,7 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Adds an operation to those that may come next.
-    fn open_up(&mut self, entry: u32) {
+    fn add_open_operation(&mut self, entry: u32) {
         let end_of = |entry: u32| self.summaries[entry as usize].end;
         let end = end_of(entry);
         match end {
@@ -442,7 +471,7 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Adds the operations that begin before the first end among the open ones.
-    fn admit(&mut self) {
+    fn open_concurrent_operations(&mut self) {
         while let Some(entry) = self.summaries.get(self.admitted) {
             let end_of = |open: &u32| self.summaries[*open as usize].end;
             if self
@@ -453,8 +482,10 @@ impl<S: Spec> GreedySearch<'_, S> {
             {
                 break;
             }
+
+            // An indeterminate read has neither a result to check nor an effect.
             if entry.end.is_some() || !entry.is_read {
-                self.open_up(self.admitted as u32);
+                self.add_open_operation(self.admitted as u32);
             }
             self.admitted += 1;
         }
@@ -467,7 +498,7 @@ mod tests {
     use crate::spec::register::{Action, Op, Ret};
 
     #[test]
-    fn what_is_refused_leaves_the_state_as_it_was() {
+    fn illegal_step_leaves_state_unchanged() {
         let entry = |op, ret, call, end| Entry::<crate::spec::Register> {
             id: 0,
             op,

@@ -4,7 +4,7 @@ use std::panic::resume_unwind;
 use std::sync::LazyLock;
 use std::thread;
 
-use super::{Entry, Partition, QuickMap};
+use super::{Entry, FastHashMap, Partition};
 use crate::spec::Spec;
 
 /// The number of operations from which a second thread is worth its start.
@@ -20,7 +20,7 @@ pub fn processors() -> usize {
 }
 
 /// Returns the length of the parts in which a history of this many operations is read.
-fn part_length(operations: usize) -> usize {
+fn chunk_length(operations: usize) -> usize {
     let parts = match operations {
         0..SHARED_FROM => 1,
         _ => processors().min(PARTS_MAX),
@@ -30,7 +30,7 @@ fn part_length(operations: usize) -> usize {
 
 /// Calls `read` for all parts of a history in parallel, each with the index where it begins.
 pub fn by_parts<'a, T: Sync, R: Send>(history: &'a [T], read: impl Fn(usize, &'a [T]) -> R + Sync) -> Vec<R> {
-    let length = part_length(history.len());
+    let length = chunk_length(history.len());
     let read = &read;
     let mut parts = (0..).step_by(length).zip(history.chunks(length));
     let Some((_, first)) = parts.next() else {
@@ -58,26 +58,26 @@ pub fn by_parts<'a, T: Sync, R: Send>(history: &'a [T], read: impl Fn(usize, &'a
 /// ```
 pub fn by_key<S: Spec>(history: &[Entry<S>]) -> Vec<Partition<'_, S>> {
     let parts = by_parts(history, |_, part| {
-        let mut by_key = ByKey::new(part.len());
+        let mut by_key = EntriesByKey::new(part.len());
         for entry in part {
             by_key.push(entry);
         }
         by_key
     });
-    let all = parts.into_iter().reduce(ByKey::append);
-    all.map_or_else(Vec::new, ByKey::partitions)
+    let all = parts.into_iter().reduce(EntriesByKey::append);
+    all.map_or_else(Vec::new, EntriesByKey::partitions)
 }
 
 /// The operations on each object.
-struct ByKey<'a, S: Spec> {
-    objects: Vec<Object<'a, S>>,
+struct EntriesByKey<'a, S: Spec> {
+    objects: Vec<ObjectEntries<'a, S>>,
     /// The index of the object under each key.
-    indexes: QuickMap<Option<&'a str>, usize>,
+    indexes: FastHashMap<Option<&'a str>, usize>,
     /// The same for short keys, each in a slot. It serves nearly every operation, without comparing strings.
     known: Vec<Option<(PackedKey, usize)>>,
 }
 
-struct Object<'a, S: Spec> {
+struct ObjectEntries<'a, S: Spec> {
     key: Option<&'a str>,
     entries: Vec<&'a Entry<S>>,
     /// The call of the last entry.
@@ -122,23 +122,23 @@ impl PackedKey {
     }
 }
 
-impl<'a, S: Spec> ByKey<'a, S> {
+impl<'a, S: Spec> EntriesByKey<'a, S> {
     /// Creates an empty map with room for this many operations.
     fn new(operations: usize) -> Self {
         Self {
             objects: Vec::new(),
-            indexes: QuickMap::default(),
+            indexes: FastHashMap::default(),
             known: vec![None; operations.next_power_of_two().min(SLOTS_MAX)],
         }
     }
 
-    fn of(&mut self, key: Option<&'a str>) -> &mut Object<'a, S> {
+    fn of(&mut self, key: Option<&'a str>) -> &mut ObjectEntries<'a, S> {
         let name = key.and_then(PackedKey::of);
         let slot = name.map_or(0, |name| name.slot(self.known.len()));
         let index = match self.known[slot] {
             Some((other, index)) if Some(other) == name => index,
             _ => {
-                let index = self.look_up(key);
+                let index = self.find_or_create_object(key);
                 if let Some(name) = name {
                     self.known[slot] = Some((name, index));
                 }
@@ -149,9 +149,9 @@ impl<'a, S: Spec> ByKey<'a, S> {
     }
 
     /// Returns the index of the object under a key, and creates the object if there is none.
-    fn look_up(&mut self, key: Option<&'a str>) -> usize {
+    fn find_or_create_object(&mut self, key: Option<&'a str>) -> usize {
         *self.indexes.entry(key).or_insert_with(|| {
-            self.objects.push(Object {
+            self.objects.push(ObjectEntries {
                 key,
                 entries: Vec::new(),
                 last: 0,
@@ -183,11 +183,11 @@ impl<'a, S: Spec> ByKey<'a, S> {
     fn partitions(mut self) -> Vec<Partition<'a, S>> {
         self.objects.sort_by_key(|object| object.key);
         let objects = self.objects.into_iter();
-        objects.map(Object::partition).collect()
+        objects.map(ObjectEntries::partition).collect()
     }
 }
 
-impl<'a, S: Spec> Object<'a, S> {
+impl<'a, S: Spec> ObjectEntries<'a, S> {
     fn partition(self) -> Partition<'a, S> {
         let key = self.key.map(str::to_owned);
         match self.is_in_order {
@@ -207,7 +207,7 @@ mod tests {
     use crate::spec::{Kv, kv};
 
     #[test]
-    fn each_object_has_its_own_operations_in_order_however_they_come() {
+    fn partitioning_by_key_preserves_operation_order() {
         let shape = Shape {
             // Enough for several parts.
             operations: 2 * SHARED_FROM,

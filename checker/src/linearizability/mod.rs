@@ -4,6 +4,15 @@
 //! each operation that succeeded exactly once and each indeterminate one at most once, and every result fits the state
 //! at its position. An indeterminate operation never ends: it may take effect at any point after its invocation.
 //!
+//! ```text
+//! A: |------ write 1 ------|
+//! B:    |- read 1 -|
+//! C:                  |- read 0 -|      (the register starts at 0)
+//! ```
+//!
+//! A and B alone are linearizable, in the order A, B. With C they are not: C began after B had ended, so it must follow
+//! both, and by then the register holds 1.
+//!
 //! Each engine is a module. [`zones`], [`queues`] and `chain` decide at once what meets their preconditions, [`greedy`] tries
 //! the greedy linearization, [`wgl`] searches the rest, and [`rounds`] shares a budget among the searches of all
 //! partitions. [`elements`], [`prefix_conflict`] and [`window`] refute a history by a part of it. The results are not
@@ -36,7 +45,7 @@ pub use keys::by_key;
 pub use wgl::Wgl;
 
 /// A fast hash map. No result may depend on the order of its entries.
-pub(crate) type QuickMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
+pub(crate) type FastHashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Returns the initial state of the object, given all operations on it.
 pub fn initial<S: Spec>(entries: &[impl Borrow<Entry<S>>]) -> S {

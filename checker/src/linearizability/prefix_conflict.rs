@@ -5,6 +5,10 @@
 //! that can have been written since may grow to `b`, no legal order exists, whatever else happened. Most stale reads
 //! and lost writes are of this kind, and a search would meet them again in all orders of what was open before.
 //!
+//! ```text
+//! |- read "xy" -|  ...  |- read "xz" -|      no appends turn "xy" into "xz"
+//! ```
+//!
 //! Tokens may repeat, writes may stand between appends, and operations may be indeterminate. Only operations around the
 //! one where the greedy linearization got stuck are checked, so this is cheap, and finding nothing proves nothing.
 //! The general search reaches the same verdicts, but takes up to six times as long on histories with lost writes.
@@ -22,24 +26,24 @@ const COMPARED_MAX: usize = 1 << 12;
 
 /// Returns true if two operations around the entry `blocked` contradict each other. Entries are in order of invocation.
 pub fn refutes<S: Spec>(entries: &[&Entry<S>], blocked: u32) -> bool {
-    Conflicts::new(entries).around(blocked).is_some()
+    ConflictFinder::new(entries).find_near(blocked).is_some()
 }
 
 /// Finds contradictions in one history, at one hard spot after the other.
-pub(super) struct Conflicts<'a, S: Spec> {
+pub(super) struct ConflictFinder<'a, S: Spec> {
     /// In order of invocation.
     entries: &'a [&'a Entry<S>],
     /// Collected once two operations contradict each other unless something was written between them.
     writes: Option<Writes>,
 }
 
-impl<'a, S: Spec> Conflicts<'a, S> {
+impl<'a, S: Spec> ConflictFinder<'a, S> {
     pub(super) fn new(entries: &'a [&'a Entry<S>]) -> Self {
         Self { entries, writes: None }
     }
 
     /// Returns the later one of two operations around the entry `blocked` that contradict each other.
-    pub(super) fn around(&mut self, blocked: u32) -> Option<u32> {
+    pub(super) fn find_near(&mut self, blocked: u32) -> Option<u32> {
         let blocked = blocked as usize;
         let around = blocked.saturating_sub(AROUND)..self.entries.len().min(blocked + AROUND);
         let first = around.start;
@@ -48,7 +52,7 @@ impl<'a, S: Spec> Conflicts<'a, S> {
         if !classes.iter().any(|class| matches!(class, Class::Grow(_))) {
             return None;
         }
-        let held = |index: usize| held_after(around[index], &classes[index]);
+        let held = |index: usize| value_after(around[index], &classes[index]);
         let mut compared = 0;
         for (index, later) in around.iter().enumerate() {
             let Some((seen, end)) = classes[index].observed().zip(later.end).filter(|_| later.ret.is_some()) else {
@@ -66,7 +70,9 @@ impl<'a, S: Spec> Conflicts<'a, S> {
             if writes.has_opaque {
                 return None;
             }
-            let mut between = writes.between(earlier.call, end).inspect(|_| compared += 1);
+            let mut between = writes
+                .values_written_between(earlier.call, end)
+                .inspect(|_| compared += 1);
             if !between.any(|made| S::grows_by(&later.op, made, seen)) {
                 return Some((first + index) as u32);
             }
@@ -79,7 +85,7 @@ impl<'a, S: Spec> Conflicts<'a, S> {
 }
 
 /// Returns the value that the object held right after an entry that took effect, if known.
-fn held_after<'a, S: Spec>(entry: &Entry<S>, class: &'a Class) -> Option<&'a Value> {
+fn value_after<'a, S: Spec>(entry: &Entry<S>, class: &'a Class) -> Option<&'a Value> {
     match class {
         Class::Write(value) => entry.end.map(|_| value),
         _ => entry.end.and(entry.ret.as_ref()).and(class.made().or(class.observed())),
@@ -132,7 +138,7 @@ impl Writes {
     }
 
     /// Returns the values that may have been written after the call `from` and before the end `until`.
-    fn between(&self, from: u64, until: u64) -> impl Iterator<Item = &Value> {
+    fn values_written_between(&self, from: u64, until: u64) -> impl Iterator<Item = &Value> {
         let of = move |writes: &'_ [Write]| writes.partition_point(|write| write.call <= until);
         let ended = self.ended[..of(&self.ended)].iter().rev();
         let indeterminate = self.indeterminate[..of(&self.indeterminate)].iter().rev();
@@ -150,7 +156,7 @@ mod tests {
     use crate::spec::kv::{Action, Kv, Op, Ret};
 
     #[test]
-    fn writes_that_may_lie_between_are_found_however_long_they_took() {
+    fn finds_intervening_writes_of_any_duration() {
         // In order of calls. The second one takes longer than all that follow, and one is indeterminate.
         let ends = [
             Some(2),
@@ -178,7 +184,7 @@ mod tests {
             .collect();
         let writes = Writes::of(&entries.iter().collect::<Vec<_>>());
         for (from, until) in (0..100).flat_map(|from| (from..100).map(move |until| (from, until))) {
-            let mut found: Vec<&Value> = writes.between(from, until).collect();
+            let mut found: Vec<&Value> = writes.values_written_between(from, until).collect();
             let mut expected: Vec<Value> = Vec::new();
             for entry in &entries {
                 if entry.call <= until && entry.end.is_none_or(|end| end >= from) {

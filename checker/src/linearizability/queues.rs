@@ -5,6 +5,12 @@
 //! remaining ones precedes. If there is none, take the value whose enqueue ended first and the one whose dequeue ended
 //! first: the first went in before the second, and came out after it. That proves that no legal order exists.
 //!
+//! ```text
+//! |- enqueue a -|  |- enqueue b -|  |- dequeue b -|  |- dequeue a -|
+//!
+//! a went in first and b came out first: each precedes the other, so neither can be taken.
+//! ```
+//!
 //! A dequeue without a response may have taken a missing value. That is assumed only where a value must have been taken,
 //! since a later one came out, and then nothing else can have taken it.
 //!
@@ -60,10 +66,10 @@ pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
     let is_there = |passed: &EnqueueDequeuePair| passed.way_out.is_some() || entries[passed.way_in].is_required();
     let passed: Vec<EnqueueDequeuePair> = values.into_values().filter(is_there).collect();
     if empty.is_empty() {
-        let Some(passed) = in_order(entries, passed, unseen) else {
+        let Some(passed) = fifo_value_order(entries, passed, unseen) else {
             return Some(Answer::NotLinearizable);
         };
-        let order = merged(entries, &passed)?;
+        let order = interleave_operations(entries, &passed)?;
         return Linearization::new(entries, order).ok().map(Answer::Linearizable);
     }
     let is_certain = unseen.is_empty();
@@ -75,10 +81,10 @@ pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
             .copied()
             .collect()
     };
-    if !is_certain && with_empty(entries, seen(), Vec::new(), &empty).is_none() {
+    if !is_certain && order_with_empty_dequeues(entries, seen(), Vec::new(), &empty).is_none() {
         return Some(Answer::NotLinearizable);
     }
-    match with_empty(entries, passed, unseen, &empty) {
+    match order_with_empty_dequeues(entries, passed, unseen, &empty) {
         Some(order) => Linearization::new(entries, order).ok().map(Answer::Linearizable),
         None => is_certain.then_some(Answer::NotLinearizable),
     }
@@ -86,7 +92,7 @@ pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
 
 /// Returns an order of all operations on a queue that those at `empty` found empty; `None` if there is none for this
 /// guess at which value each unanswered dequeue took.
-fn with_empty<S: Spec>(
+fn order_with_empty_dequeues<S: Spec>(
     entries: &[&Entry<S>],
     mut passed: Vec<EnqueueDequeuePair>,
     unseen: Vec<usize>,
@@ -96,15 +102,15 @@ fn with_empty<S: Spec>(
     // unanswered dequeue that began first took the value that went in first.
     let last = empty.iter().map(|index| entries[*index].call).max().unwrap_or_default();
     let mut unseen = unseen.into_iter().peekable();
-    sort_by_number(&mut passed, |passed| end(entries[passed.way_in]));
+    sort_by_number(&mut passed, |passed| end_or_max(entries[passed.way_in]));
     for passed in &mut passed {
-        if passed.way_out.is_none() && end(entries[passed.way_in]) < last {
+        if passed.way_out.is_none() && end_or_max(entries[passed.way_in]) < last {
             passed.way_out = Some(unseen.next()?);
         }
     }
-    let mut passed = in_order(entries, passed, unseen.collect())?;
-    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
-    let in_end = |passed: &EnqueueDequeuePair| end(entries[passed.way_in]).min(out_end(passed));
+    let mut passed = fifo_value_order(entries, passed, unseen.collect())?;
+    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end_or_max(entries[out]));
+    let in_end = |passed: &EnqueueDequeuePair| end_or_max(entries[passed.way_in]).min(out_end(passed));
     let out_call = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
 
     // The spans in which the queue certainly holds something: from the first event on, up to the second.
@@ -121,7 +127,7 @@ fn with_empty<S: Spec>(
         let call = entries[index].call;
         let around = filled.partition_point(|(from, _)| *from <= call).checked_sub(1);
         let moment = around.map_or(call, |around| call.max(filled[around].1));
-        if moment >= end(entries[index]) {
+        if moment >= end_or_max(entries[index]) {
             return None;
         }
         moments.push((moment, index));
@@ -136,11 +142,11 @@ fn with_empty<S: Spec>(
     let mut rest = passed.as_slice();
     for (moment, index) in moments {
         let (before, behind) = rest.split_at(rest.partition_point(|passed| in_end(passed) <= moment));
-        order.extend(merged(entries, before)?);
+        order.extend(interleave_operations(entries, before)?);
         order.push(u32::try_from(index).ok()?);
         rest = behind;
     }
-    order.extend(merged(entries, rest)?);
+    order.extend(interleave_operations(entries, rest)?);
     Some(order)
 }
 
@@ -151,20 +157,20 @@ struct EnqueueDequeuePair {
     way_out: Option<usize>,
 }
 
-fn end<S: Spec>(entry: &Entry<S>) -> u64 {
+fn end_or_max<S: Spec>(entry: &Entry<S>) -> u64 {
     entry.end.unwrap_or(u64::MAX)
 }
 
 /// Returns the values in an order in which they can have passed; `None` if there is none.
-fn in_order<S: Spec>(
+fn fifo_value_order<S: Spec>(
     entries: &[&Entry<S>],
     mut passed: Vec<EnqueueDequeuePair>,
     unseen: Vec<usize>,
 ) -> Option<Vec<EnqueueDequeuePair>> {
     sort_by_number(&mut passed, |passed| entries[passed.way_in].call);
-    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end(entries[out]));
+    let out_end = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| end_or_max(entries[out]));
     // A value that came out had gone in by then.
-    let in_end = |passed: &EnqueueDequeuePair| end(entries[passed.way_in]).min(out_end(passed));
+    let in_end = |passed: &EnqueueDequeuePair| end_or_max(entries[passed.way_in]).min(out_end(passed));
     let out_call = |passed: &EnqueueDequeuePair| passed.way_out.map_or(u64::MAX, |out| entries[out].call);
     let mut by_in_end: BTreeSet<(u64, usize)> = passed.iter().map(in_end).zip(0..).collect();
     let mut by_out_end: BTreeSet<(u64, usize)> = passed.iter().map(out_end).zip(0..).collect();
@@ -197,14 +203,14 @@ fn in_order<S: Spec>(
 }
 
 /// Returns the operations in the order of their values, with each enqueue as early as possible.
-fn merged<S: Spec>(entries: &[&Entry<S>], passed: &[EnqueueDequeuePair]) -> Option<Vec<u32>> {
+fn interleave_operations<S: Spec>(entries: &[&Entry<S>], passed: &[EnqueueDequeuePair]) -> Option<Vec<u32>> {
     let ins: Vec<usize> = passed.iter().map(|passed| passed.way_in).collect();
     let outs: Vec<usize> = passed.iter().filter_map(|passed| passed.way_out).collect();
     // The first end from each index on.
     let first_ends = |indexes: &[usize]| {
         let mut ends = vec![u64::MAX; indexes.len() + 1];
         for at in (0..indexes.len()).rev() {
-            ends[at] = ends[at + 1].min(end(entries[indexes[at]]));
+            ends[at] = ends[at + 1].min(end_or_max(entries[indexes[at]]));
         }
         ends
     };

@@ -4,6 +4,13 @@
 //! other one gets the same number of steps in a round, and twice as many in the next. So a partition without a
 //! linearization is found although another one is hard: each gets at most about four times the steps that it takes.
 //!
+//! ```text
+//! key   needs         round 1 (16k)   round 2 (32k)
+//! x     10k steps     linearizable
+//! y     40k steps     paused          not linearizable
+//! z     10^9 steps    paused          paused, then reported as unknown
+//! ```
+//!
 //! Before a search goes on, the part of the history where it got stuck is tried by itself ([`window`]), for at most as
 //! many steps.
 
@@ -134,31 +141,36 @@ impl fmt::Display for Engine {
 ///
 /// Everything but the searches is compiled for `S`, so that it is fast; searches are compiled once, for [`Erased`].
 pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> Decisions {
+    // Try the cheap engines first. Threads are used only if the steps cannot run out, since otherwise scheduling would
+    // decide which partitions get them.
     let operations: usize = partitions.iter().map(|partition| partition.entries.len()).sum();
-    let steps = partitions.iter().map(|partition| most_steps(partition.entries.len()));
-    let is_long = operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() >= steps.sum();
-    let easy = in_parallel(
+    let steps = partitions
+        .iter()
+        .map(|partition| max_steps_without_search(partition.entries.len()));
+    let use_threads = operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() >= steps.sum();
+    let quick_results = map_in_parallel(
         &mut (0..partitions.len()),
-        is_long,
+        use_threads,
         budget,
         &|index: usize, budget: &mut Budget| match budget.reached(0) {
-            None => (index, without_search(&partitions[index], budget)),
+            None => (index, decide_without_search(&partitions[index], budget)),
             Some(_) => (index, Err(None)),
         },
     );
-    let mut all: Vec<UndecidedPartition> = Vec::new();
+
+    let mut undecided: Vec<UndecidedPartition> = Vec::new();
     let mut decided = DecidedPartitions {
         decisions: partitions.iter().map(|_| None).collect(),
         engines: BTreeSet::new(),
         illegal: false,
     };
-    let is_over = budget.reached(0).is_some();
-    for (index, easy) in easy {
-        match easy {
-            Ok((decision, engine)) => decided.note(index, decision, engine),
-            Err(blocked) => all.push(UndecidedPartition {
+    let is_budget_spent = budget.reached(0).is_some();
+    for (index, quick_result) in quick_results {
+        match quick_result {
+            Ok((decision, engine)) => decided.record_decision(index, decision, engine),
+            Err(blocked) => undecided.push(UndecidedPartition {
                 index,
-                entries: match is_over {
+                entries: match is_budget_spent {
                     true => Vec::new(),
                     false => partitions[index].entries.iter().map(|entry| erase(entry)).collect(),
                 },
@@ -166,8 +178,10 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
             }),
         }
     }
-    all.sort_by_key(|one| one.index);
-    search(&all, decided, budget)
+
+    // Threads return their results in any order.
+    undecided.sort_by_key(|pending| pending.index);
+    search_in_rounds(&undecided, decided, budget)
 }
 
 /// A partition that must be searched.
@@ -188,7 +202,7 @@ struct DecidedPartitions {
 }
 
 impl DecidedPartitions {
-    fn note(&mut self, index: usize, decision: Decision, engine: Engine) {
+    fn record_decision(&mut self, index: usize, decision: Decision, engine: Engine) {
         self.illegal |= decision == Decision::NotLinearizable;
         self.engines.insert(engine);
         self.decisions[index] = Some(decision);
@@ -196,50 +210,63 @@ impl DecidedPartitions {
 }
 
 /// Searches the undecided partitions in rounds.
-fn search(all: &[UndecidedPartition], mut decided: DecidedPartitions, budget: &mut Budget) -> Decisions {
+fn search_in_rounds(
+    undecided: &[UndecidedPartition],
+    mut decided: DecidedPartitions,
+    budget: &mut Budget,
+) -> Decisions {
     let mut limit = budget.reached(0);
-    let partitions: Vec<erased::Partition<'_>> = all.iter().map(|one| Partition::new(None, &one.entries)).collect();
-    let mut searched: Vec<PartitionSearch<'_>> = all
+    let partitions: Vec<erased::Partition<'_>> = undecided
+        .iter()
+        .map(|pending| Partition::new(None, &pending.entries))
+        .collect();
+    let mut searches: Vec<PartitionSearch<'_>> = undecided
         .iter()
         .zip(&partitions)
-        .map(|(one, partition)| PartitionSearch::new(one, partition))
+        .map(|(pending, partition)| PartitionSearch::new(pending, partition))
         .collect();
+
     // One violation settles the verdict, but every partition gets one round, so that the report names the easy ones.
     let mut is_first_round = true;
     let mut steps = FIRST_ROUND_STEPS;
-    while !searched.is_empty() && (is_first_round || !decided.illegal) && limit.is_none() {
-        let held = searched.iter().map(PartitionSearch::memory_bytes);
+    while !searches.is_empty() && (is_first_round || !decided.illegal) && limit.is_none() {
+        let held = searches.iter().map(PartitionSearch::memory_bytes);
         let round = Round {
             steps,
             held: AtomicU64::new(held.fold(0, u64::saturating_add)),
         };
-        let is_long = searched.len() > 1 && round.has_room(&searched, budget);
-        let mut progress = in_parallel(
-            &mut searched.into_iter(),
-            is_long,
+        let use_threads = searches.len() > 1 && round.can_run_in_parallel(&searches, budget);
+        let mut progress = map_in_parallel(
+            &mut searches.into_iter(),
+            use_threads,
             budget,
-            &|one, budget: &mut Budget| round.resume(one, budget),
+            &|search, budget: &mut Budget| round.resume(search, budget),
         );
+
         sort_by_number(&mut progress, |(index, _)| *index as u64);
-        searched = Vec::new();
+        searches = Vec::new();
         for (index, progress) in progress {
             match progress {
-                Progress::Finished(decision) => decided.note(index, decision, Engine::DepthFirst),
-                Progress::Paused(one, reached) => {
+                RoundResult::Finished(decision) => decided.record_decision(index, decision, Engine::DepthFirst),
+                RoundResult::Paused(search, reached) => {
                     limit = limit.or(reached);
-                    searched.push(one);
+                    searches.push(search);
                 }
             }
         }
+
         is_first_round = false;
         steps = steps.saturating_mul(2);
     }
-    for one in searched {
-        if one.steps() > 0 {
+
+    // The remaining searches were stopped by a limit, or by a violation in another partition.
+    for search in searches {
+        if search.steps() > 0 {
             decided.engines.insert(Engine::DepthFirst);
         }
-        decided.decisions[one.index] = Some(one.unknown(limit));
+        decided.decisions[search.index] = Some(search.unknown(limit));
     }
+
     Decisions {
         decisions: decided
             .decisions
@@ -259,34 +286,36 @@ struct PartitionSearch<'a> {
     /// The entry that the greedy linearization could not get past, if it was tried.
     blocked: Option<u32>,
     /// Steps spent on parts of the history.
-    steps_for_parts: u64,
+    window_steps: u64,
 }
 
 /// Steps between two checks of the clock and the memory.
 const STEPS_BETWEEN_CHECKS: u64 = 1 << 15;
 
 impl<'a> PartitionSearch<'a> {
-    fn new(one: &UndecidedPartition, partition: &'a erased::Partition<'a>) -> Self {
+    fn new(undecided: &UndecidedPartition, partition: &'a erased::Partition<'a>) -> Self {
         Self {
-            index: one.index,
+            index: undecided.index,
             partition,
             search: None,
-            blocked: one.blocked,
-            steps_for_parts: 0,
+            blocked: undecided.blocked,
+            window_steps: 0,
         }
     }
 
     /// Runs for `steps` more steps, checking the budget now and then; `held` is the memory that everything else holds.
     fn advance(&mut self, steps: u64, held: u64, budget: &mut Budget) -> Result<Option<Answer>, Limit> {
+        // A violation is usually close to where the last round got stuck, and a window around it is cheap to search.
         if let Some(blocked) = self.search.as_ref().and_then(|search| search.hard_spot().blocked) {
             let steps = steps.min(budget.steps_left());
             let (part, steps) = window::refutes(&self.partition.entries, blocked, window::WRITES_MAX, steps);
             budget.spend(steps);
-            self.steps_for_parts += steps;
+            self.window_steps += steps;
             if part.is_some() {
                 return Ok(Some(Answer::NotLinearizable));
             }
         }
+
         let start = || Box::new(Wgl::new(self.partition).with_memory_limit(budget.memory_limit()));
         let search = self.search.get_or_insert_with(start);
         let until = search.steps().saturating_add(steps);
@@ -294,6 +323,7 @@ impl<'a> PartitionSearch<'a> {
             let before = search.steps();
             let answer = search.advance((until - before).min(STEPS_BETWEEN_CHECKS).min(budget.steps_left()));
             budget.spend(search.steps() - before);
+
             if answer.is_some() {
                 return Ok(answer);
             }
@@ -309,7 +339,7 @@ impl<'a> PartitionSearch<'a> {
     }
 
     fn steps(&self) -> u64 {
-        self.steps_for_parts + self.search.as_ref().map_or(0, |search| search.steps())
+        self.window_steps + self.search.as_ref().map_or(0, |search| search.steps())
     }
 
     /// Returns the decision on a search that was stopped, by `limit` or because another partition is illegal.
@@ -335,7 +365,7 @@ struct Round {
 }
 
 /// The result of a search after a round. One that is over frees its memory at once.
-enum Progress<'a> {
+enum RoundResult<'a> {
     /// It has decided, or exceeds the memory limit.
     Finished(Decision),
     /// It continues in the next round, unless a limit was reached.
@@ -346,81 +376,91 @@ enum Progress<'a> {
 const BYTES_EACH: u64 = 512;
 
 impl Round {
-    fn steps(&self, one: &PartitionSearch<'_>) -> u64 {
-        self.steps.max(first_round_steps(one.partition.entries.len()))
+    fn steps(&self, search: &PartitionSearch<'_>) -> u64 {
+        self.steps.max(first_round_steps(search.partition.entries.len()))
     }
 
     /// Returns true if no limit of steps or memory can be reached in this round, and it is worth more than one thread.
-    fn has_room(&self, searched: &[PartitionSearch<'_>], budget: &Budget) -> bool {
-        let operations: usize = searched.iter().map(|one| one.partition.entries.len()).sum();
+    fn can_run_in_parallel(&self, searches: &[PartitionSearch<'_>], budget: &Budget) -> bool {
+        let operations: usize = searches.iter().map(|search| search.partition.entries.len()).sum();
         // The search of a part of the history may take as many.
-        let steps = searched
+        let steps = searches
             .iter()
-            .map(|one| 2 * self.steps(one))
+            .map(|search| 2 * self.steps(search))
             .fold(0, u64::saturating_add);
         let bytes = steps.saturating_add(operations as u64).saturating_mul(BYTES_EACH);
         let held = self.held.load(Ordering::Relaxed).saturating_add(bytes);
         operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() > steps && budget.reached(held).is_none()
     }
 
-    fn resume<'a>(&self, mut one: PartitionSearch<'a>, budget: &mut Budget) -> (usize, Progress<'a>) {
-        let own = one.memory_bytes();
+    fn resume<'a>(&self, mut search: PartitionSearch<'a>, budget: &mut Budget) -> (usize, RoundResult<'a>) {
+        // Take this search's memory out of the total while it runs. It is added back only if the search is paused.
+        let own = search.memory_bytes();
         let others = self.held.fetch_sub(own, Ordering::Relaxed).saturating_sub(own);
+
         let reached = match budget.reached(others.saturating_add(own)) {
             Some(limit) => Some(limit),
-            None => match one.advance(self.steps(&one), others, budget) {
+            None => match search.advance(self.steps(&search), others, budget) {
                 Ok(Some(answer)) => {
                     return (
-                        one.index,
-                        Progress::Finished(Decision::of(&one.partition.entries, answer)),
+                        search.index,
+                        RoundResult::Finished(Decision::of(&search.partition.entries, answer)),
                     );
                 }
                 // Dropping this search frees its memory, so the other partitions can still be decided.
-                Err(Limit::Memory) => return (one.index, Progress::Finished(one.unknown(Some(Limit::Memory)))),
+                Err(Limit::Memory) => {
+                    return (search.index, RoundResult::Finished(search.unknown(Some(Limit::Memory))));
+                }
                 reached => reached.err(),
             },
         };
-        self.held.fetch_add(one.memory_bytes(), Ordering::Relaxed);
-        (one.index, Progress::Paused(one, reached))
+
+        self.held.fetch_add(search.memory_bytes(), Ordering::Relaxed);
+        (search.index, RoundResult::Paused(search, reached))
     }
 }
 
 /// The number of operations from which a second thread is worth its start.
 const PARALLEL_OPERATIONS_MIN: usize = 1 << 13;
 
-/// Calls `work` for each of `items`. If `is_long`, all processors share them, and the results come in any order.
+/// Calls `work` for each of `items`. If `use_threads`, all processors share them, and the results come in any order.
 /// Partitions are independent, so the results do not depend on which thread finds them, as long as no limit is near.
-fn in_parallel<T: Send, R: Send>(
+fn map_in_parallel<T: Send, R: Send>(
     items: &mut (dyn Iterator<Item = T> + Send),
-    is_long: bool,
+    use_threads: bool,
     budget: &mut Budget,
     work: &(dyn Fn(T, &mut Budget) -> R + Sync),
 ) -> Vec<R> {
-    let helpers = match is_long {
+    let helpers = match use_threads {
         true => processors() - 1,
         false => 0,
     };
     if helpers == 0 {
         return items.map(|item| work(item, budget)).collect();
     }
+
     let items = Mutex::new(items);
     let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let take = |mut budget: Budget| {
+    let run_worker = |mut budget: Budget| {
         let done: Vec<R> = std::iter::from_fn(next).map(|item| work(item, &mut budget)).collect();
         (done, budget.steps_used())
     };
     let share = || budget.share(u64::MAX);
-    let all = thread::scope(|scope| {
-        let helpers: Vec<_> = (0..helpers).map(|_| scope.spawn(|| take(share()))).collect();
-        let mut all = vec![take(share())];
-        all.extend(
+
+    let results = thread::scope(|scope| {
+        let helpers: Vec<_> = (0..helpers).map(|_| scope.spawn(|| run_worker(share()))).collect();
+        let mut results = vec![run_worker(share())];
+        results.extend(
             helpers
                 .into_iter()
                 .map(|helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic))),
         );
-        all
+        results
     });
-    all.into_iter()
+
+    // Each thread counted its steps in its own budget, so charge them to the shared one.
+    results
+        .into_iter()
         .flat_map(|(done, steps)| {
             budget.spend(steps);
             done
@@ -438,17 +478,18 @@ fn first_round_steps(operations: usize) -> u64 {
     FIRST_ROUND_STEPS.max(operations as u64 * STEPS_EACH_MIN)
 }
 
-/// Returns the steps that [`without_search`] may take for this many operations.
-fn most_steps(operations: usize) -> u64 {
+/// Returns the steps that [`decide_without_search`] may take for this many operations.
+fn max_steps_without_search(operations: usize) -> u64 {
     greedy_steps(operations) + 2 * SHORT_SEARCH_STEPS + first_round_steps(operations)
 }
 
 /// Decides without a search, or returns the entry that the greedy linearization could not get past, if it was tried.
-fn without_search<S: Spec>(
+fn decide_without_search<S: Spec>(
     partition: &Partition<'_, S>,
     budget: &mut Budget,
 ) -> Result<(Decision, Engine), Option<u32>> {
     let entries = &partition.entries;
+    // Each specialized engine returns `None` if it cannot decide these operations.
     let decided = zones::decide(entries).map(|answer| (answer, Engine::Zones));
     let decided = decided.or_else(|| queues::decide(entries).map(|answer| (answer, Engine::Queues)));
     let is_missing = || elements::missing(entries).map(|_| (Answer::NotLinearizable, Engine::Elements));
@@ -459,31 +500,39 @@ fn without_search<S: Spec>(
         ))
     };
     let decided = decided.or_else(in_chain).or_else(is_missing);
+
     if let Some((answer, engine)) = decided {
         budget.spend(entries.len() as u64);
         return Ok((answer.into(), engine));
     }
+
     if budget.steps_left() < greedy_steps(entries.len()) {
         // The few steps that are left are for a search that can say what was hard.
         return Err(None);
     }
+
     let (order, steps) = greedy::walk(entries);
     budget.spend(steps);
     match order {
         Ok(order) => Ok((Decision::of(entries, Answer::Linearizable(order)), Engine::Greedy)),
         Err(stuck) if stuck.is_refuted => Ok((Decision::NotLinearizable, Engine::Lists)),
-        Err(stuck) => decided_soon(entries, stuck, budget)
-            .or_else(|| refuted_by_part(entries, stuck.blocked?, budget))
+        Err(stuck) => decide_by_short_search(entries, stuck, budget)
+            .or_else(|| refute_by_window(entries, stuck.blocked?, budget))
             .ok_or(stuck.blocked),
     }
 }
 
 /// Decides a short partition by a short search. Returns `None` if the partition is long, or harder than that.
-fn decided_soon<S: Spec>(entries: &[&Entry<S>], stuck: Stuck, budget: &mut Budget) -> Option<(Decision, Engine)> {
+fn decide_by_short_search<S: Spec>(
+    entries: &[&Entry<S>],
+    stuck: Stuck,
+    budget: &mut Budget,
+) -> Option<(Decision, Engine)> {
     // If nothing grows, a part of the history is likely to contradict itself, which is tried next.
     if !stuck.grows || entries.len() > SHORT_MAX || budget.steps_left() < 2 * SHORT_SEARCH_STEPS {
         return None;
     }
+
     let erased: Vec<erased::Entry> = entries.iter().map(|entry| erase(entry)).collect();
     let partition = Partition::new(None, &erased);
     let mut search = Wgl::new(&partition);
@@ -494,7 +543,7 @@ fn decided_soon<S: Spec>(entries: &[&Entry<S>], stuck: Stuck, budget: &mut Budge
 
 /// Tries the part of the history where the greedy linearization got stuck, for as many steps as a search gets in its
 /// first round. Most incorrect histories are refuted here, without preparing their other operations.
-fn refuted_by_part<S: Spec>(entries: &[&Entry<S>], blocked: u32, budget: &mut Budget) -> Option<(Decision, Engine)> {
+fn refute_by_window<S: Spec>(entries: &[&Entry<S>], blocked: u32, budget: &mut Budget) -> Option<(Decision, Engine)> {
     let steps = first_round_steps(entries.len()).min(budget.steps_left());
     let (part, steps) = window::refutes(entries, blocked, window::WRITES_MAX, steps);
     budget.spend(steps);

@@ -5,6 +5,11 @@
 //! indeterminate operations. If nothing explains such a part, nothing explains the history; otherwise an earlier
 //! beginning is tried.
 //!
+//! ```text
+//! ... a million operations ...  |- write 1 -|  |- read 2 -|
+//!                               [========= window ========]   illegal, unless an open operation writes 2
+//! ```
+//!
 //! Each part has all indeterminate operations to itself. A search through the whole history must also try all ways of
 //! saving them up earlier.
 
@@ -29,7 +34,7 @@ pub fn refutes<S: Spec>(
     let writes = before.iter().rev().filter(overwrites).take(writes_max).zip(1usize..);
     let mut steps = 0;
     for (write, _) in writes.filter(|(_, number)| number.is_power_of_two()) {
-        let Some(part) = since(entries, write, rest[0]) else {
+        let Some(part) = window_from_write(entries, write, rest[0]) else {
             break;
         };
         let erased: Vec<erased::Entry> = part.iter().map(erase).collect();
@@ -49,7 +54,7 @@ pub fn refutes<S: Spec>(
 
 /// Returns the part that begins with `write` and goes on after the end of `blocked` for as long as it took to get
 /// there; `None` if the effect of an operation that was open at either end is not known.
-fn since<S: Spec>(entries: &[&Entry<S>], write: &Entry<S>, blocked: &Entry<S>) -> Option<Vec<Entry<S>>> {
+fn window_from_write<S: Spec>(entries: &[&Entry<S>], write: &Entry<S>, blocked: &Entry<S>) -> Option<Vec<Entry<S>>> {
     let begin = write.end?;
     let end = blocked.end?;
     let until = end.saturating_add(end.saturating_sub(begin));

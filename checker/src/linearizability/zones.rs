@@ -12,6 +12,15 @@
 //! backward zone lies within a forward one. Then forward blocks are placed at their `f`, backward ones at a moment of
 //! theirs outside all forward zones.
 //!
+//! ```text
+//! |- write 1 -|                                  |- read 1 -|
+//!                |- write 2 -|    |- read 2 -|
+//!             [=========== zone of 1 ============]
+//!                            [====] zone of 2
+//! ```
+//!
+//! These forward zones overlap: the register would have to hold 1 and 2 at once, so the history is not linearizable.
+//!
 //! An indeterminate operation whose value nothing depends on is left out, since any order is as good without it; one
 //! whose value was observed took effect, and has a call but no end.
 //!
@@ -28,8 +37,8 @@ use crate::spec::{Class, Spec};
 
 /// Decides these entries, which are in order of invocation; returns `None` if the precondition does not hold.
 pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
-    let clusters = Clusters::new(entries)?;
-    match clusters.blocks().and_then(|blocks| arrange(&blocks)) {
+    let clusters = ValueClusters::new(entries)?;
+    match clusters.blocks().and_then(|blocks| order_blocks(&blocks)) {
         None => Some(Answer::NotLinearizable),
         Some(order) => Linearization::new(entries, order).ok().map(Answer::Linearizable),
     }
@@ -43,35 +52,35 @@ const NONE: u32 = u32::MAX;
 
 /// The operations on one value.
 #[derive(Clone, Copy, Debug)]
-struct Cluster {
+struct ValueCluster {
     /// The index of the operation that makes the value.
-    maker: u32,
-    /// The number of the value that its maker compared with.
+    writer: u32,
+    /// The number of the value that its writer compared with.
     from: u32,
     /// The number of a value that an operation which took effect made from this one.
     next: u32,
     /// True if there are several such values.
     is_forked: bool,
-    /// True if its maker took effect.
-    is_made: bool,
+    /// True if its writer took effect.
+    took_effect: bool,
     /// The end of its reads in the list of all reads by value; they begin where those of the value before end.
     reads_end: u32,
 }
 
-impl Cluster {
+impl ValueCluster {
     const EMPTY: Self = Self {
-        maker: NONE,
+        writer: NONE,
         from: NONE,
         next: NONE,
         is_forked: false,
-        is_made: false,
+        took_effect: false,
         reads_end: 0,
     };
 }
 
 /// Assigns a number to each value.
 struct ValueNumbering {
-    clusters: Vec<Cluster>,
+    clusters: Vec<ValueCluster>,
     /// The numbers of small integers, kept separately since most histories count their values.
     small: Vec<u32>,
     others: HashMap<Value, u32>,
@@ -84,11 +93,11 @@ impl ValueNumbering {
             small: vec![NONE; 2 * operations],
             others: HashMap::new(),
         };
-        numbers.of(initial);
+        numbers.number_of(initial);
         numbers
     }
 
-    fn of(&mut self, value: Value) -> u32 {
+    fn number_of(&mut self, value: Value) -> u32 {
         let next = self.clusters.len() as u32;
         let small = match value {
             Value::Int(number) => usize::try_from(number).ok().filter(|index| *index < self.small.len()),
@@ -102,22 +111,23 @@ impl ValueNumbering {
             Some(index) => self.small[index],
             None => *self.others.entry(value).or_insert(next),
         };
+
         if number == next {
-            self.clusters.push(Cluster::EMPTY);
+            self.clusters.push(ValueCluster::EMPTY);
         }
         number
     }
 }
 
 /// All clusters, by the number of their value.
-struct Clusters<'a, S: Spec> {
+struct ValueClusters<'a, S: Spec> {
     entries: &'a [&'a Entry<S>],
-    clusters: Vec<Cluster>,
+    clusters: Vec<ValueCluster>,
     /// Indexes of all reads, by value and then by call.
     reads: Vec<u32>,
 }
 
-impl<'a, S: Spec> Clusters<'a, S> {
+impl<'a, S: Spec> ValueClusters<'a, S> {
     /// Returns `None` if the precondition does not hold.
     fn new(entries: &'a [&'a Entry<S>]) -> Option<Self> {
         let mut numbers = ValueNumbering::new(initial::<S>(entries).value(), entries.len());
@@ -127,6 +137,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
             if entry.is_required() && entry.ret.is_none() {
                 return None;
             }
+
             let (from, to) = match entry.class() {
                 Class::Opaque | Class::Grow(_) | Class::Differs(_) => return None,
                 // An indeterminate read says nothing.
@@ -134,31 +145,33 @@ impl<'a, S: Spec> Clusters<'a, S> {
                 // It says nothing either, but must be linearized.
                 Class::Read(None) => return None,
                 Class::Read(Some(value)) => {
-                    let value = numbers.of(value);
+                    let value = numbers.number_of(value);
                     reads_of[index] = value;
                     numbers.clusters[value as usize].reads_end += 1;
                     continue;
                 }
                 Class::Write(to) => (NONE, to),
-                Class::Update { from, to } => (numbers.of(from), to),
+                Class::Update { from, to } => (numbers.number_of(from), to),
             };
-            let to = numbers.of(to);
+
+            let to = numbers.number_of(to);
             let cluster = &mut numbers.clusters[to as usize];
             // With two writers of a value, a read no longer names its writer, and clusters are not defined.
-            if to == INITIAL || cluster.maker != NONE {
+            if to == INITIAL || cluster.writer != NONE {
                 return None;
             }
-            cluster.maker = index as u32;
+            cluster.writer = index as u32;
             cluster.from = from;
         }
-        let mut all = Self {
+
+        let mut clusters = Self {
             entries,
             clusters: numbers.clusters,
             reads: Vec::new(),
         };
-        all.sort_reads(&reads_of);
-        all.mark_effective();
-        Some(all)
+        clusters.sort_reads(&reads_of);
+        clusters.mark_effective_writes();
+        Some(clusters)
     }
 
     /// Groups the reads by value. Before that, `reads_end` is their count.
@@ -168,6 +181,7 @@ impl<'a, S: Spec> Clusters<'a, S> {
             // The beginning of the reads, which moves to their end as they are added.
             begin += std::mem::replace(&mut cluster.reads_end, begin);
         }
+
         self.reads = vec![NONE; begin as usize];
         for (index, value) in reads_of.iter().enumerate().filter(|(_, value)| **value != NONE) {
             let end = &mut self.clusters[*value as usize].reads_end;
@@ -185,15 +199,17 @@ impl<'a, S: Spec> Clusters<'a, S> {
         &self.reads[begin as usize..self.clusters[value as usize].reads_end as usize]
     }
 
-    /// Marks the makers that took effect: those that ended, and those that something which took effect depends on.
-    fn mark_effective(&mut self) {
-        let ended = |cluster: &Cluster| cluster.maker != NONE && self.entries[cluster.maker as usize].is_required();
+    /// Marks the writes that took effect: those that ended, and those that something which took effect depends on.
+    fn mark_effective_writes(&mut self) {
+        let ended =
+            |cluster: &ValueCluster| cluster.writer != NONE && self.entries[cluster.writer as usize].is_required();
         let mut needed: Vec<u32> = (0..self.clusters.len() as u32)
             .filter(|&value| !self.reads(value).is_empty() || ended(&self.clusters[value as usize]))
             .collect();
+
         while let Some(value) = needed.pop() {
             let cluster = &mut self.clusters[value as usize];
-            if std::mem::replace(&mut cluster.is_made, true) || cluster.from == NONE {
+            if std::mem::replace(&mut cluster.took_effect, true) || cluster.from == NONE {
                 continue;
             }
             let from = cluster.from;
@@ -202,7 +218,8 @@ impl<'a, S: Spec> Clusters<'a, S> {
             from.is_forked |= from.next != NONE;
             from.next = value;
         }
-        self.clusters[INITIAL as usize].is_made = true;
+
+        self.clusters[INITIAL as usize].took_effect = true;
     }
 
     /// Returns the blocks; `None` if the operations of one of them have no legal order.
@@ -213,15 +230,18 @@ impl<'a, S: Spec> Clusters<'a, S> {
         };
         let mut made = 0;
         let mut in_blocks = 0;
-        for (value, cluster) in (0u32..).zip(&self.clusters).filter(|(_, cluster)| cluster.is_made) {
+
+        for (value, cluster) in (0u32..).zip(&self.clusters).filter(|(_, cluster)| cluster.took_effect) {
             made += 1;
             // The value was observed and never made, or two were made from it although it was there once.
-            if value != INITIAL && cluster.maker == NONE || cluster.is_forked {
+            if value != INITIAL && cluster.writer == NONE || cluster.is_forked {
                 return None;
             }
+            // A value written by a compare-and-set belongs to the block of the value that it replaced.
             if cluster.from != NONE {
                 continue;
             }
+
             let mut block = Block {
                 begin: blocks.order.len(),
                 is_initial: value == INITIAL,
@@ -231,9 +251,9 @@ impl<'a, S: Spec> Clusters<'a, S> {
             while at != NONE {
                 in_blocks += 1;
                 let cluster = &self.clusters[at as usize];
-                let maker = [cluster.maker];
-                let maker = if cluster.maker == NONE { &[][..] } else { &maker[..] };
-                for stage in [maker, self.reads(at)] {
+                let writer = [cluster.writer];
+                let writer = if cluster.writer == NONE { &[][..] } else { &writer[..] };
+                for stage in [writer, self.reads(at)] {
                     if !block.add(stage, self.entries) {
                         return None;
                     }
@@ -241,9 +261,11 @@ impl<'a, S: Spec> Clusters<'a, S> {
                 }
                 at = cluster.next;
             }
+
             block.end = blocks.order.len();
             blocks.blocks.push(block);
         }
+
         // A value that is in no block is on a cycle: each value is made from another one of them.
         (in_blocks == made).then_some(blocks)
     }
@@ -302,7 +324,7 @@ impl Block {
 }
 
 /// Returns an order of all blocks; `None` if there is none.
-fn arrange(all: &Blocks) -> Option<Vec<u32>> {
+fn order_blocks(all: &Blocks) -> Option<Vec<u32>> {
     let mut forward: Vec<(u64, u64)> = all
         .blocks
         .iter()
@@ -310,16 +332,19 @@ fn arrange(all: &Blocks) -> Option<Vec<u32>> {
         .filter(|(first_end, last_call)| first_end < last_call)
         .collect();
     forward.sort_unstable();
+
     // The register holds a block's values throughout its forward zone, and cannot hold those of two blocks at once.
     if forward.windows(2).any(|pair| pair[1].0 < pair[0].1) {
         return None;
     }
+
     let mut ordered: Vec<(u64, &Block)> = Vec::with_capacity(all.blocks.len());
     for block in &all.blocks {
         // A block without operations needs no position.
         let Some((first_end, last_call)) = block.zone() else {
             continue;
         };
+
         let mut moment = first_end;
         if last_call <= first_end {
             moment = last_call;
@@ -336,6 +361,7 @@ fn arrange(all: &Blocks) -> Option<Vec<u32>> {
         }
         ordered.push((moment, block));
     }
+
     ordered.sort_by_key(|(moment, _)| *moment);
     let mut order = Vec::with_capacity(all.order.len());
     for (_, block) in ordered {

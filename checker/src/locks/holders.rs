@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
-use super::{Change, text};
+use super::{GuardedChange, text_field};
 use crate::explain::{Anomaly, client, seconds};
 use crate::faults::Periods;
 
@@ -40,7 +40,11 @@ pub(super) struct Holders<'a> {
 
 impl<'a> Holders<'a> {
     /// Finds the holders of each lock. `changes` has the writes to guarded keys, by the index of their operation.
-    pub fn new(operations: &'a [Operation], changes: &BTreeMap<usize, Change<'a>>, clock_faults: &'a Periods) -> Self {
+    pub fn new(
+        operations: &'a [Operation],
+        changes: &BTreeMap<usize, GuardedChange<'a>>,
+        clock_faults: &'a Periods,
+    ) -> Self {
         let mut holders = Self {
             operations,
             clock_faults,
@@ -67,10 +71,10 @@ impl<'a> Holders<'a> {
                     leases.extend(number(output, "lease").map(|lease| (lease, (index, until))));
                 }
                 "lock" if operation.ending == Ending::Ok => {
-                    let key = text(output, "key");
+                    let key = text_field(output, "key");
                     newest.insert(key, holders.all.len());
                     holders.all.push(Holder {
-                        name: text(input, "name"),
+                        name: text_field(input, "name"),
                         key,
                         lock: index,
                         lease: number(input, "lease").and_then(|lease| leases.get(&lease).copied()),
@@ -80,15 +84,19 @@ impl<'a> Holders<'a> {
                 }
                 // An indeterminate request may have acquired the lock again under the same key.
                 "lock" if operation.ending == Ending::Info => {
-                    let key = format!("{}/{:x}", text(input, "name"), number(input, "lease").unwrap_or(0));
+                    let key = format!(
+                        "{}/{:x}",
+                        text_field(input, "name"),
+                        number(input, "lease").unwrap_or(0)
+                    );
                     newest.remove(key.as_str());
                 }
                 "unlock" if operation.ending != Ending::Fail => {
-                    if let Some(holder) = newest.get(text(input, "key")) {
+                    if let Some(holder) = newest.get(text_field(input, "key")) {
                         holders.all[*holder].unlock.get_or_insert(index);
                     }
                     if operation.ending == Ending::Info {
-                        pending.insert(text(input, "key"), index);
+                        pending.insert(text_field(input, "key"), index);
                     }
                 }
                 _ => {
@@ -109,7 +117,7 @@ impl<'a> Holders<'a> {
         (self.all.len(), self.all.len() - names.len())
     }
 
-    fn add_change(&mut self, holder: usize, index: usize, change: &Change<'_>) {
+    fn add_change(&mut self, holder: usize, index: usize, change: &GuardedChange<'_>) {
         let operation = &self.operations[index];
         let held = &self.all[holder];
         if change.took_effect {
@@ -122,7 +130,7 @@ impl<'a> Holders<'a> {
                     "A write succeeded after its lock had been released. The lock {} was released at {}, but a \
                      write to {} that required it was sent at {} and took effect.",
                     held.key,
-                    self.end(unlock),
+                    self.format_end_time(unlock),
                     change.key,
                     seconds(operation.invoked_ns)
                 );
@@ -138,10 +146,10 @@ impl<'a> Holders<'a> {
                 "The lock {} was granted at {}, but {} rejected a write to {} that required it at {}, before the \
                  lock was released or its lease could expire.",
                 held.key,
-                self.end(held.lock),
+                self.format_end_time(held.lock),
                 operation.node,
                 change.key,
-                self.end(index)
+                self.format_end_time(index)
             );
             let shown = held.lease.map(|(grant, _)| grant).into_iter().chain([held.lock, index]);
             let anomaly = Anomaly::new(AnomalyClass::LeaseEndedEarly, shown, sentence);
@@ -164,7 +172,7 @@ impl<'a> Holders<'a> {
                 earlier
                     .iter()
                     .find(overlaps)
-                    .map(|earlier| self.overlap(earlier, holder)),
+                    .map(|earlier| self.overlap_anomaly(earlier, holder)),
             );
             earlier.push(holder);
         }
@@ -188,7 +196,7 @@ impl<'a> Holders<'a> {
         holder.unlock.is_none_or(|unlock| self.operations[unlock].invoked > end) && holder.lease.is_some_and(is_alive)
     }
 
-    fn overlap(&self, earlier: &Holder<'_>, later: &Holder<'_>) -> Anomaly {
+    fn overlap_anomaly(&self, earlier: &Holder<'_>, later: &Holder<'_>) -> Anomaly {
         let granted = &self.operations[later.lock];
         let is_late = |change: &usize| Some(self.operations[*change].invoked) > granted.completed;
         let (proof, why) = match earlier.changed.filter(is_late) {
@@ -209,9 +217,9 @@ impl<'a> Holders<'a> {
              had held it since {} ({why}).",
             later.name,
             client(granted),
-            self.end(later.lock),
+            self.format_end_time(later.lock),
             self.operations[earlier.lock].process,
-            self.end(earlier.lock)
+            self.format_end_time(earlier.lock)
         );
         Anomaly::new(
             AnomalyClass::WrongAnswer,
@@ -219,11 +227,11 @@ impl<'a> Holders<'a> {
             sentence,
         )
         .on(Some(later.name))
-        .blaming(later.lock, "another client still held the lock".to_owned())
+        .with_culprit(later.lock, "another client still held the lock".to_owned())
     }
 
     /// Formats the time at which an operation completed.
-    fn end(&self, index: usize) -> String {
+    fn format_end_time(&self, index: usize) -> String {
         seconds(self.operations[index].completed_ns.unwrap_or_default())
     }
 }

@@ -25,15 +25,15 @@ use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, if_any, labelled, seconds};
+use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
 use crate::faults::{self, Periods};
-use crate::objects::check_paired;
+use crate::objects::check_paired_operations;
 use crate::requests::parse::Call;
 use crate::requests::{Format, History};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::erased::reader;
 use crate::spec::{Fields, ParseOperation, Register};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 use holders::Holders;
 
 /// The name of the specification and of its property.
@@ -47,12 +47,12 @@ pub const TITLE: &str = "Locks are mutually exclusive and protect their data";
 
 /// The recorded form of the workload's requests on keys.
 const FORMAT: Format = Format {
-    parse: |operation| Ok(request(operation)),
+    parse: |operation| Ok(to_kv_request(operation)),
     describe,
 };
 
 /// A change of a key that a lock guards.
-struct Change<'a> {
+struct GuardedChange<'a> {
     key: &'a str,
     /// The value that the client had read.
     expected: &'a Value,
@@ -81,7 +81,7 @@ struct LockResults {
 /// # Errors
 /// Fails if the events contradict each other, an operation is unknown, or another model is requested.
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&[Consistency::Invariant], SPECIFICATION, options)?;
+    ensure_supported_model(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let LockResults {
         anomalies,
@@ -100,7 +100,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         .transpose()?
         .flatten();
     findings.extend(by_values.iter().flat_map(|verdict| verdict.findings.clone()));
-    let plain = if_any(overwritten, |lost| {
+    let plain = phrase_if_nonzero(overwritten, |lost| {
         format!(
             "; {lost} overwrote another, which is expected on any store",
             lost = plural(lost, "unguarded write")
@@ -119,8 +119,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
             rejected = grouped(rejected)
         ),
     };
-    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut verdict = counted.found("order of changes", made + handed_over, findings, passed);
+    let counted = HistoryVerdict::from_counts(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut verdict = counted.conclude_from_findings("order of changes", made + handed_over, findings, passed);
     if let Some(open) = by_values.filter(|verdict| [Outcome::Unknown, Outcome::Error].contains(&verdict.outcome)) {
         verdict.outcome = open.outcome;
         verdict.detail = open.detail;
@@ -144,7 +144,7 @@ fn find_violations(
     operations: &[Operation],
     clock_faults: &Periods,
 ) -> Result<LockResults, CheckError> {
-    let changes = changes(operations)?;
+    let changes = guarded_changes(operations)?;
     let holders = Holders::new(operations, &changes, clock_faults);
     // The changes that took effect: by whether they are guarded, by key, and by the value that they were built on.
     let mut built_on: BTreeMap<(bool, &str, &Value), Vec<usize>> = BTreeMap::new();
@@ -170,7 +170,7 @@ fn find_violations(
         holders.rejected_early,
     ];
     let first = |found: Vec<Anomaly>| {
-        let more = if_any(found.len().saturating_sub(1), |n| {
+        let more = phrase_if_nonzero(found.len().saturating_sub(1), |n| {
             format!(" This happened {n}.", n = plural(n, "more time"))
         });
         let mut first = found.into_iter().next()?;
@@ -178,7 +178,7 @@ fn find_violations(
         Some(first)
     };
     let is_rejected =
-        |(index, change): &(&usize, &Change)| !change.took_effect && operations[**index].ending == Ending::Ok;
+        |(index, change): &(&usize, &GuardedChange)| !change.took_effect && operations[**index].ending == Ending::Ok;
     Ok(LockResults {
         anomalies: of_requests
             .into_iter()
@@ -198,7 +198,8 @@ fn check_values(
     operations: &[Operation],
     options: &Options,
 ) -> Result<Option<HistoryVerdict>, CheckError> {
-    let lacks_revision = |one: &Operation| one.ending == Ending::Ok && one.revision.is_none() && request(one).is_some();
+    let lacks_revision =
+        |one: &Operation| one.ending == Ending::Ok && one.revision.is_none() && to_kv_request(one).is_some();
     if !operations.iter().any(lacks_revision) {
         return Ok(None);
     }
@@ -221,15 +222,17 @@ fn check_values(
         })
     };
     let registers: Vec<Operation> = operations.iter().filter_map(as_register).collect();
-    check_paired(reader::<Register>(), events, &registers, options).map(Some)
+    check_paired_operations(reader::<Register>(), events, &registers, options).map(Some)
 }
 
 /// Returns the changes of a history, by the index of their operation.
-fn changes(operations: &[Operation]) -> Result<BTreeMap<usize, Change<'_>>, ParseOperation> {
+fn guarded_changes(operations: &[Operation]) -> Result<BTreeMap<usize, GuardedChange<'_>>, ParseOperation> {
     let looks = operations
         .iter()
         .filter(|one| one.function == "look" && one.ending == Ending::Ok);
-    let read: BTreeSet<(&str, &Value)> = looks.map(|look| (text(&look.input, "key"), &look.output)).collect();
+    let read: BTreeSet<(&str, &Value)> = looks
+        .map(|look| (text_field(&look.input, "key"), &look.output))
+        .collect();
     let mut changes = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         let fields = Fields::named(SPECIFICATION, operation);
@@ -250,10 +253,10 @@ fn changes(operations: &[Operation]) -> Result<BTreeMap<usize, Change<'_>>, Pars
             Ending::Info => input.get("value").is_some_and(|value| read.contains(&(key, value))),
             Ending::Fail => false,
         };
-        let lock = input.get("lock").map(|_| text(input, "lock"));
+        let lock = input.get("lock").map(|_| text_field(input, "lock"));
         changes.insert(
             index,
-            Change {
+            GuardedChange {
                 key,
                 expected,
                 lock,
@@ -270,10 +273,10 @@ fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[us
     let sentence = format!(
         "Two holders of the same lock both updated {key} from {expected}: to {} through {} at {}, and to {} \
          through {} at {}. Both writes were guarded by the lock, and one of them was lost.",
-        field(&first.input, "value"),
+        format_field(&first.input, "value"),
         first.node,
         seconds(first.invoked_ns),
-        field(&second.input, "value"),
+        format_field(&second.input, "value"),
         second.node,
         seconds(second.invoked_ns)
     );
@@ -281,15 +284,15 @@ fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[us
 }
 
 /// Translates an operation to a request of the key-value API. The guard of a change is checked by `holders`.
-fn request(operation: &Operation) -> Option<Call> {
+fn to_kv_request(operation: &Operation) -> Option<Call> {
     let key = operation.input.get("key")?.as_text()?;
     Some(match operation.function.as_str() {
         "look" => Call::get(
             operation,
             key,
-            (!operation.output.is_null()).then(|| plain(&operation.output)),
+            (!operation.output.is_null()).then(|| format_unquoted(&operation.output)),
         ),
-        "change" if !is_rejected(operation) => Call::put(operation, key, field(&operation.input, "value"), 0),
+        "change" if !is_rejected(operation) => Call::put(operation, key, format_field(&operation.input, "value"), 0),
         "change" | "read" => Call::exists(operation, key, None),
         "write" => Call::put(operation, key, String::new(), 0),
         _ => return None,
@@ -304,19 +307,22 @@ fn is_rejected(change: &Operation) -> bool {
 fn describe(operation: &Operation) -> String {
     let input = &operation.input;
     let output = &operation.output;
-    let key = text(input, "key");
+    let key = text_field(input, "key");
     let (request, response) = match operation.function.as_str() {
         "change" => {
             let rejected = if is_rejected(operation) { ", rejected" } else { "" };
             return format!(
                 "change {key}: {} → {}{rejected}",
-                field(input, "expect"),
-                field(input, "value")
+                format_field(input, "expect"),
+                format_field(input, "value")
             );
         }
-        "grant" => ("grant".to_owned(), format!("lease {}", field(output, "lease"))),
-        "lock" => (format!("lock {}", text(input, "name")), field(output, "key")),
-        "look" => (format!("read {key}"), plain(output)),
+        "grant" => ("grant".to_owned(), format!("lease {}", format_field(output, "lease"))),
+        "lock" => (
+            format!("lock {}", text_field(input, "name")),
+            format_field(output, "key"),
+        ),
+        "look" => (format!("read {key}"), format_unquoted(output)),
         function => return format!("{function} {key}"),
     };
     match operation.ending {
@@ -326,16 +332,16 @@ fn describe(operation: &Operation) -> String {
 }
 
 /// Returns the text in a field; empty if there is none.
-fn text<'a>(value: &'a Value, name: &str) -> &'a str {
+fn text_field<'a>(value: &'a Value, name: &str) -> &'a str {
     value.get(name).and_then(Value::as_text).unwrap_or_default()
 }
 
 /// Formats a field as the store holds it.
-fn field(value: &Value, name: &str) -> String {
-    value.get(name).map_or_else(String::new, plain)
+fn format_field(value: &Value, name: &str) -> String {
+    value.get(name).map_or_else(String::new, format_unquoted)
 }
 
-fn plain(value: &Value) -> String {
+fn format_unquoted(value: &Value) -> String {
     value.as_text().map_or_else(|| value.to_string(), str::to_owned)
 }
 
@@ -351,15 +357,17 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
         Ok(!find_violations(&[], &window, &clock_faults)?.anomalies.is_empty())
     };
     let errors: [windows::Injection; 2] = [
-        (Mutation::StaleRead, |window| hide_change(window, 1)),
-        (Mutation::LostAcknowledgement, |window| hide_change(window, usize::MAX)),
+        (Mutation::StaleRead, |window| inject_stale_reads(window, 1)),
+        (Mutation::LostAcknowledgement, |window| {
+            inject_stale_reads(window, usize::MAX)
+        }),
     ];
     let window = |at| windows::around(&operations, at).to_vec();
     windows::measure(operations.len(), each, &window, &errors, &is_violated)
 }
 
 /// Makes up to `reads` reads of an acknowledged change return the value before it. The next change builds on that.
-fn hide_change(window: &mut [Operation], reads: usize) -> Option<()> {
+fn inject_stale_reads(window: &mut [Operation], reads: usize) -> Option<()> {
     let is_guarded = |one: &Operation| one.input.get("lock").is_some() && !is_rejected(one);
     let change = &window[windows::find(window, is_guarded)?].input;
     let old = change.get("expect")?.clone();
@@ -383,7 +391,7 @@ mod tests {
     use super::*;
 
     /// Checks changes, each with its key, the value it builds on, whether it compares the lock's key, and its success.
-    fn checked(changes: &[(&str, i64, bool, bool)]) -> HistoryVerdict {
+    fn check_history(changes: &[(&str, i64, bool, bool)]) -> HistoryVerdict {
         let mut events: Vec<Event> = Vec::new();
         for (index, (key, expect, compares, changed)) in changes.iter().enumerate() {
             let lock = if *compares { r#","lock":"lock-0/5""# } else { "" };
@@ -402,12 +410,12 @@ mod tests {
     }
 
     #[test]
-    fn each_change_builds_on_the_one_before() {
-        let held = checked(&[("a", 1, true, true), ("a", 100, true, true), ("b", 1, true, true)]);
+    fn sequential_guarded_updates_pass() {
+        let held = check_history(&[("a", 1, true, true), ("a", 100, true, true), ("b", 1, true, true)]);
         assert_eq!(held.outcome, Outcome::Pass);
-        let refused = checked(&[("a", 1, true, true), ("a", 1, true, false)]);
+        let refused = check_history(&[("a", 1, true, true), ("a", 1, true, false)]);
         assert_eq!(refused.outcome, Outcome::Pass, "the store refused the second holder");
-        let both = checked(&[("a", 1, true, true), ("a", 1, true, true)]);
+        let both = check_history(&[("a", 1, true, true), ("a", 1, true, true)]);
         assert_eq!(
             (both.outcome, both.findings[0].class),
             (Outcome::Fail, AnomalyClass::LostUpdate)
@@ -416,15 +424,15 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_that_is_never_granted_was_not_tested() {
-        let never = checked(&[]);
+    fn never_granted_lock_is_reported_as_untested() {
+        let never = check_history(&[]);
         assert_eq!(never.outcome, Outcome::Vacuous);
         assert!(never.detail.starts_with("no lock was ever granted"), "{}", never.detail);
     }
 
     #[test]
-    fn updates_are_lost_where_the_lock_is_not_compared_and_that_is_said() {
-        let lost = checked(&[("a", 1, false, true), ("a", 1, false, true), ("b", 1, true, true)]);
+    fn reports_lost_update_without_fencing() {
+        let lost = check_history(&[("a", 1, false, true), ("a", 1, false, true), ("b", 1, true, true)]);
         assert_eq!(lost.outcome, Outcome::Pass);
         assert!(
             lost.detail

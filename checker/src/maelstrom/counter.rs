@@ -11,7 +11,7 @@ use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::replicas::{self, Loss, Replicated};
-use super::{Guarantee, History, Violations, precedes, written};
+use super::{Guarantee, History, Violations, precedes, written_value};
 use crate::spec::{Fields, ParseOperation};
 
 /// The guarantee of the `g-counter` workload.
@@ -42,14 +42,14 @@ impl<const SHRINKS: bool> Guarantee for MaelstromCounter<SHRINKS> {
         replicas::check::<Counter>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
-    fn lost_twin(operation: &Operation) -> Option<Operation> {
+    fn make_lost_write(operation: &Operation) -> Option<Operation> {
         let delta = operation.input.get("value").and_then(Value::as_int)?;
         (operation.function == "add" && delta != 0).then(|| operation.clone())
     }
 }
 
 /// Returns a sum or an addend. A store that has no value before the first addition returns null.
-fn number(value: &Value) -> i128 {
+fn parse_amount(value: &Value) -> i128 {
     value.as_int().unwrap_or(0).into()
 }
 
@@ -75,18 +75,18 @@ impl Replicated for Counter {
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
         let adds = additions(history).collect_vec();
         let mut later = adds.iter();
-        let mut sums = Sums::of(history, |_| None);
+        let mut sums = PossibleSums::of(history, |_| None);
         for read in history.successful("read") {
             for add in later.peeking_take_while(|add| add.invoked < read.invoked) {
-                sums.add_optional(number(written(add)));
+                sums.add_optional(parse_amount(written_value(add)));
             }
 
-            let sum = number(&read.output);
+            let sum = parse_amount(&read.output);
             let with_concurrent = || {
                 let mut sums = sums.clone();
                 let concurrent = later.clone().take_while(|add| Some(add.invoked) < read.completed);
                 for add in concurrent.filter(|add| !precedes(read, add)) {
-                    sums.add_optional(number(written(add)));
+                    sums.add_optional(parse_amount(written_value(add)));
                 }
                 sums
             };
@@ -99,7 +99,7 @@ impl Replicated for Counter {
                 return found.add(class, &[read], || {
                     format!(
                         "{} {sum}, but no subset of the additions sent by then has that sum.",
-                        history.returned(read)
+                        history.describe_read_result(read)
                     )
                 });
             }
@@ -108,10 +108,10 @@ impl Replicated for Counter {
 
     fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
         let is_ok = |add: &Operation| add.ending == Ending::Ok;
-        let possible = Sums::of(history, |_| Some(false));
-        let after_all = Sums::of(history, |add| Some(is_ok(add)));
+        let possible = PossibleSums::of(history, |_| Some(false));
+        let after_all = PossibleSums::of(history, |add| Some(is_ok(add)));
         // Additions that overlap the final reads need not be in all of them.
-        let overlapping = Sums::of(history, |add| Some(is_ok(add) && add.completed <= history.finals_after));
+        let overlapping = PossibleSums::of(history, |add| Some(is_ok(add) && add.completed <= history.finals_after));
         let last = additions(history)
             .filter(|add| is_ok(add))
             .max_by_key(|add| add.completed);
@@ -122,29 +122,29 @@ impl Replicated for Counter {
             } else {
                 &overlapping
             };
-            let sum = number(&read.output);
+            let sum = parse_amount(&read.output);
             // No loss explains an impossible sum, which `check_reads` reports.
             (possible.contains(sum) && !sums.contains(sum)).then(|| Loss {
                 class: AnomalyClass::LostWrite,
                 operations: vec![read],
                 sentence: format!(
                     "The {} returned {sum}, but the additions sum to {sums}.",
-                    history.final_read(read)
+                    history.describe_final_read(read)
                 ),
             })
         }
     }
 
     fn is_same(one: &Operation, other: &Operation) -> bool {
-        number(&one.output) == number(&other.output)
+        parse_amount(&one.output) == parse_amount(&other.output)
     }
 
     fn has_effect(add: &Operation) -> bool {
-        number(written(add)) != 0
+        parse_amount(written_value(add)) != 0
     }
 
     fn describe_pass(history: &History<'_>, final_reads: usize) -> String {
-        let sums = Sums::of(history, |add| Some(add.ending == Ending::Ok));
+        let sums = PossibleSums::of(history, |add| Some(add.ending == Ending::Ok));
         format!(
             "all final reads ({}) returned the correct sum, {sums}",
             grouped(final_reads)
@@ -154,7 +154,7 @@ impl Replicated for Counter {
 
 /// The values that a counter may have.
 #[derive(Clone)]
-struct Sums {
+struct PossibleSums {
     /// The sum of the additions that certainly count.
     certain: i128,
     /// A divisor of all additions. Counting in this unit keeps equal additions from leaving gaps.
@@ -163,14 +163,17 @@ struct Sums {
     ranges: Vec<(i128, i128)>,
 }
 
-impl Sums {
+impl PossibleSums {
     /// Returns the sums of a history's additions. `is_certain` returns `None` for those to leave out.
     fn of(history: &History<'_>, is_certain: impl Fn(&Operation) -> Option<bool>) -> Self {
         fn gcd(one: i128, other: i128) -> i128 {
             if other == 0 { one.abs() } else { gcd(other, one % other) }
         }
 
-        let unit = additions(history).map(|add| number(written(add))).fold(0, gcd).max(1);
+        let unit = additions(history)
+            .map(|add| parse_amount(written_value(add)))
+            .fold(0, gcd)
+            .max(1);
         let mut sums = Self {
             certain: 0,
             unit,
@@ -178,8 +181,8 @@ impl Sums {
         };
         for add in additions(history) {
             match is_certain(add) {
-                Some(true) => sums.certain += number(written(add)),
-                Some(false) => sums.add_optional(number(written(add))),
+                Some(true) => sums.certain += parse_amount(written_value(add)),
+                Some(false) => sums.add_optional(parse_amount(written_value(add))),
                 None => {}
             }
         }
@@ -212,7 +215,7 @@ impl Sums {
     }
 }
 
-impl std::fmt::Display for Sums {
+impl std::fmt::Display for PossibleSums {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const LISTED_MAX: usize = 4;
         let sum = |units: i128| self.certain + units * self.unit;

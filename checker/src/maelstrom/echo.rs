@@ -31,7 +31,7 @@ impl Guarantee for Echo {
                     let returned = brief(echoed.unwrap_or(&echo.output));
                     format!(
                         "A request {} sent {}, but the node echoed {returned}.",
-                        history.place(echo),
+                        history.describe_location(echo),
                         brief(sent)
                     )
                 });

@@ -26,7 +26,7 @@ impl Guarantee for Listing {
     const PROPERTY: (&'static str, &'static str) = ("listing", "Listings reflect every earlier write and delete");
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        let mut elements: BTreeMap<&Value, Element<'a>> = BTreeMap::new();
+        let mut elements: BTreeMap<&Value, ElementOperations<'a>> = BTreeMap::new();
         let mut reads = Vec::new();
         for &operation in &history.operations {
             let fields = Fields::named(Self::NAME, operation);
@@ -71,7 +71,7 @@ impl Guarantee for Listing {
 
 /// The operations on one element.
 #[derive(Default)]
-struct Element<'a> {
+struct ElementOperations<'a> {
     add: Option<&'a Operation>,
     remove: Option<&'a Operation>,
     /// The indexes of the successful reads that returned it, in ascending order.
@@ -83,7 +83,7 @@ fn precedes(first: &Operation, second: &Operation) -> bool {
     first.ending == Ending::Ok && first.completed < Some(second.invoked)
 }
 
-impl<'a> Element<'a> {
+impl<'a> ElementOperations<'a> {
     fn is_removed_after_add(&self) -> bool {
         self.add
             .zip(self.remove)
@@ -97,7 +97,7 @@ impl<'a> Element<'a> {
             let sentence = || {
                 format!(
                     "A listing {} {}.",
-                    history.place(read),
+                    history.describe_location(read),
                     text.replace("{}", &brief(value))
                 )
             };

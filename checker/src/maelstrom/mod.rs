@@ -17,11 +17,11 @@ use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, 
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, capital, client, labelled};
+use crate::explain::{Anomaly, capitalize, client, labelled};
 use crate::sensitivity::{Caught, Mutation, Sensitivity};
 use crate::spec::ParseOperation;
 use crate::spec::fields::{key, key_in_sentence, label};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only, with_gap};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model, with_unchecked_note};
 
 mod counter;
 mod echo;
@@ -38,8 +38,8 @@ pub(crate) use echo::Echo;
 pub(crate) use listing::Listing;
 pub(crate) use log::{DurableLog, Kafka};
 pub(crate) use register::Register;
-pub(crate) use replicas::{EVENTUAL, Eventual, unsettled_keys};
-pub(crate) use set::{Broadcast, GSet, Set, invented_elements};
+pub(crate) use replicas::{EVENTUAL, Eventual, count_unconverged_keys};
+pub(crate) use set::{Broadcast, GSet, Set, find_phantom_elements};
 
 /// Most findings of one class.
 const FINDINGS_OF_CLASS_MAX: usize = 3;
@@ -63,7 +63,7 @@ pub(crate) trait Guarantee {
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation>;
 
     /// Returns an acknowledged write like `operation` that no read shows; `None` if `operation` changes nothing.
-    fn lost_twin(_operation: &Operation) -> Option<Operation> {
+    fn make_lost_write(_operation: &Operation) -> Option<Operation> {
         None
     }
 }
@@ -117,47 +117,51 @@ impl<'a> History<'a> {
             has_nodes,
             has_phases: !phases.is_empty(),
             healed,
-            finals_after: finals_after(&phases, &operations),
+            finals_after: final_phase_start(&phases, &operations),
             operations,
         };
         objects.into_iter().map(history).collect()
     }
 
     /// Names the node of an operation, or its client if the history does not record nodes.
-    fn actor(&self, operation: &Operation) -> String {
+    fn node_or_client_name(&self, operation: &Operation) -> String {
         match self.has_nodes {
             true => operation.node.to_string(),
             false => client(operation),
         }
     }
 
-    /// Like [`actor`](Self::actor), for the start of a sentence.
-    fn subject(&self, operation: &Operation) -> String {
+    /// Like [`Self::node_or_client_name`], for the start of a sentence.
+    fn sentence_subject(&self, operation: &Operation) -> String {
         match self.has_nodes {
-            true => self.actor(operation),
-            false => capital(&self.actor(operation)),
+            true => self.node_or_client_name(operation),
+            false => capitalize(&self.node_or_client_name(operation)),
         }
     }
 
     /// Says where an operation ran: `on n2`, or `by client 3`.
-    fn place(&self, operation: &Operation) -> String {
-        format!("{} {}", if self.has_nodes { "on" } else { "by" }, self.actor(operation))
+    fn describe_location(&self, operation: &Operation) -> String {
+        format!(
+            "{} {}",
+            if self.has_nodes { "on" } else { "by" },
+            self.node_or_client_name(operation)
+        )
     }
 
     /// Starts a sentence about the result of a read.
-    fn returned(&self, read: &Operation) -> String {
+    fn describe_read_result(&self, read: &Operation) -> String {
         format!(
             "{} {}",
-            self.subject(read),
+            self.sentence_subject(read),
             if self.has_nodes { "returned" } else { "received" }
         )
     }
 
     /// Starts a sentence about the value of a successful write.
-    fn acknowledged(&self, write: &Operation) -> String {
+    fn describe_acknowledged_write(&self, write: &Operation) -> String {
         format!(
             "{} {}",
-            self.subject(write),
+            self.sentence_subject(write),
             if self.has_nodes {
                 "acknowledged"
             } else {
@@ -167,12 +171,12 @@ impl<'a> History<'a> {
     }
 
     /// Describes a final read: `final read on n2`, `final read of key 7 by client 3`.
-    fn final_read(&self, read: &Operation) -> String {
+    fn describe_final_read(&self, read: &Operation) -> String {
         let of = match self.key {
             "" => String::new(),
             key => format!(" of {}", key_in_sentence(key)),
         };
-        format!("final read{of} {}", self.place(read))
+        format!("final read{of} {}", self.describe_location(read))
     }
 
     fn of(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
@@ -261,7 +265,7 @@ fn is_write(operation: &Operation) -> bool {
 }
 
 /// Returns the value of a write; null for a deletion.
-fn written(write: &Operation) -> &Value {
+fn written_value(write: &Operation) -> &Value {
     write.input.get("value").unwrap_or(&Value::Null)
 }
 
@@ -277,7 +281,7 @@ fn precedes(first: &Operation, second: &Operation) -> bool {
 }
 
 /// If a read cannot have got its value from this write, returns the class of the violation and the end of its sentence.
-fn unwritten(write: Option<&Operation>, read: &Operation) -> Option<(AnomalyClass, &'static str)> {
+fn impossible_source_violation(write: Option<&Operation>, read: &Operation) -> Option<(AnomalyClass, &'static str)> {
     match write {
         None => Some((AnomalyClass::PhantomValue, ", but no client sent it")),
         Some(write) if !may_have_written(write) => Some((
@@ -295,7 +299,7 @@ fn anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], 
 }
 
 /// Returns the event after which the reads among an object's `operations` are final.
-fn finals_after(phases: &[(Phase, Seq)], operations: &[&Operation]) -> Option<Seq> {
+fn final_phase_start(phases: &[(Phase, Seq)], operations: &[&Operation]) -> Option<Seq> {
     if phases.is_empty() {
         let mut successful = operations.iter().filter(|operation| operation.ending == Ending::Ok);
         let read = successful.clone().rfind(|operation| is_read(operation))?;
@@ -344,7 +348,7 @@ fn check_objects<'a, G: Guarantee>(
                 0 => (outcome, passed),
                 _ => (
                     outcome,
-                    with_gap(&passed, &format!("{} without a final read", plural(unread, "key"))),
+                    with_unchecked_note(&passed, &format!("{} without a final read", plural(unread, "key"))),
                 ),
             }
         }
@@ -376,7 +380,7 @@ impl<'a> Violations<'a> {
 
 /// Checks a history against the guarantee `G`.
 pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&[Consistency::Invariant], G::NAME, options)?;
+    ensure_supported_model(&[Consistency::Invariant], G::NAME, options)?;
     let operations = pair(events)?;
     let mut found = Violations::default();
     let objects = History::split(events, &operations, G::IS_PER_KEY);
@@ -399,7 +403,7 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
             .finding(G::PROPERTY.0, events, operations.len(), draw)
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
-    let counted = HistoryVerdict::counted(G::NAME, Consistency::Invariant, &operations);
+    let counted = HistoryVerdict::from_counts(G::NAME, Consistency::Invariant, &operations);
     Ok(HistoryVerdict {
         outcome,
         detail,
@@ -428,11 +432,11 @@ pub(crate) fn sensitivity<G: Guarantee>(
     let Some(mut history) = objects.max_by_key(|object| object.operations.len()) else {
         return Ok(None);
     };
-    let is_needed = |operation: &&Operation| history.is_final(operation) || G::lost_twin(operation).is_some();
+    let is_needed = |operation: &&Operation| history.is_final(operation) || G::make_lost_write(operation).is_some();
     history.operations = history.operations.iter().copied().filter(is_needed).collect();
     let writes = history.operations.iter().enumerate();
     let writes = writes.filter(|(_, write)| write.ending == Ending::Ok);
-    let writes = writes.filter_map(|(index, write)| Some((index, G::lost_twin(write)?)));
+    let writes = writes.filter_map(|(index, write)| Some((index, G::make_lost_write(write)?)));
     let writes = writes.collect_vec();
     if writes.is_empty() || each == 0 {
         return Ok(None);

@@ -8,7 +8,7 @@ use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, ProcessId, Value};
 
 use super::replicas::{Loss, Replicated};
-use super::{History, Violations, is_read, may_have_written, precedes, unwritten, written};
+use super::{History, Violations, impossible_source_violation, is_read, may_have_written, precedes, written_value};
 use crate::spec::fields::brief;
 use crate::spec::{self, ParseOperation, Recorded as _};
 
@@ -32,21 +32,21 @@ impl Replicated for Register {
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
         // For each value, the first write that may have taken effect, or else one that did not.
         let writes = history.writes().sorted_by_key(|write| !may_have_written(write)).rev();
-        let writes: BTreeMap<&Value, &Operation> = writes.map(|write| (written(write), write)).collect();
+        let writes: BTreeMap<&Value, &Operation> = writes.map(|write| (written_value(write), write)).collect();
 
         for read in history.successful("read").filter(|read| !read.output.is_null()) {
             let write = writes.get(&read.output).copied();
-            if let Some((class, why)) = unwritten(write, read) {
+            if let Some((class, why)) = impossible_source_violation(write, read) {
                 let shown = write.into_iter().chain([read]).collect_vec();
                 return found.add(class, &shown, || {
-                    format!("{} {}{why}.", history.returned(read), brief(&read.output))
+                    format!("{} {}{why}.", history.describe_read_result(read), brief(&read.output))
                 });
             }
         }
     }
 
     fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
-        |read| superseded(history, read)
+        |read| find_superseding_write(history, read)
     }
 
     fn is_same(one: &Operation, other: &Operation) -> bool {
@@ -62,12 +62,12 @@ impl Replicated for Register {
 }
 
 /// Finds an acknowledged write that had replaced the value of a final read.
-fn superseded<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>> {
+fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>> {
     // If a value has several sources, it is not known which of them a client saw.
     let value = &read.output;
     let sources = history
         .writes()
-        .filter(|write| may_have_written(write) && written(write) == value);
+        .filter(|write| may_have_written(write) && written_value(write) == value);
     if sources.count() + usize::from(value.is_null()) > 1 {
         return None;
     }
@@ -80,7 +80,7 @@ fn superseded<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>
         .copied()
         .filter(|one| one.ending == Ending::Ok && may_have_written(one));
     let newer = successful.find(|one| {
-        let shown = if is_read(one) { &one.output } else { written(one) };
+        let shown = if is_read(one) { &one.output } else { written_value(one) };
         if shown == value {
             seen.entry(one.process).or_insert(*one);
             return false;
@@ -93,7 +93,11 @@ fn superseded<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>
         Value::Null => "no value".to_owned(),
         value => format!("{}, which that write had replaced", brief(value)),
     };
-    let acknowledged = format!("{} the value {}", history.acknowledged(newer), brief(written(newer)));
+    let acknowledged = format!(
+        "{} the value {}",
+        history.describe_acknowledged_write(newer),
+        brief(written_value(newer))
+    );
     Some(Loss {
         class: AnomalyClass::LostWrite,
         operations: seen
@@ -102,6 +106,9 @@ fn superseded<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>
             .into_iter()
             .chain([newer, read])
             .collect(),
-        sentence: format!("{acknowledged}, but the {} returned {held}.", history.final_read(read)),
+        sentence: format!(
+            "{acknowledged}, but the {} returned {held}.",
+            history.describe_final_read(read)
+        ),
     })
 }

@@ -95,7 +95,9 @@ pub(super) fn check<'a, R: Replicated>(
         }
     } else if found.count() == earlier_violations {
         let reads = reads.iter().map(|one| one.read).collect_vec();
-        if let Some(loss) = unsettled::<R>(history, &reads).filter(|_| !had_converged::<R>(history, &reads)) {
+        if let Some(loss) =
+            find_convergence_violation::<R>(history, &reads).filter(|_| !had_converged::<R>(history, &reads))
+        {
             found.add(loss.class, &loss.operations, || loss.sentence);
         }
     }
@@ -131,7 +133,7 @@ pub(super) fn check<'a, R: Replicated>(
 }
 
 /// Returns what is wrong if these reads show the final states of their nodes.
-fn unsettled<'a, R: Replicated>(history: &History<'a>, reads: &[&'a Operation]) -> Option<Loss<'a>> {
+fn find_convergence_violation<'a, R: Replicated>(history: &History<'a>, reads: &[&'a Operation]) -> Option<Loss<'a>> {
     let loss = reads.iter().copied().find_map(R::losses(history));
 
     let quiet = history.last_write();
@@ -143,8 +145,13 @@ fn unsettled<'a, R: Replicated>(history: &History<'a>, reads: &[&'a Operation]) 
         return loss;
     };
 
-    let [one, two] =
-        [first, other].map(|read| format!("the {} returned {}", history.final_read(read), brief(&read.output)));
+    let [one, two] = [first, other].map(|read| {
+        format!(
+            "the {} returned {}",
+            history.describe_final_read(read),
+            brief(&read.output)
+        )
+    });
     let mut divergence = Loss {
         class: AnomalyClass::MembersDiffer,
         operations: vec![first, other],
@@ -184,14 +191,14 @@ fn had_converged<R: Replicated>(history: &History<'_>, reads: &[&Operation]) -> 
             .iter()
             .any(|other| other.node == read.node && other.invoked > healed)
     };
-    reads.iter().all(is_covered) && unsettled::<R>(history, &before).is_none()
+    reads.iter().all(is_covered) && find_convergence_violation::<R>(history, &before).is_none()
 }
 
 /// Returns the number of keys whose latest reads have not converged.
-pub(crate) fn unsettled_keys<R: Replicated>(operations: &[Operation]) -> usize {
+pub(crate) fn count_unconverged_keys<R: Replicated>(operations: &[Operation]) -> usize {
     let objects = History::split(&[], operations, true);
     objects
         .iter()
-        .filter(|object| unsettled::<R>(object, &last_reads(object, Seq(u64::MAX))).is_some())
+        .filter(|object| find_convergence_violation::<R>(object, &last_reads(object, Seq(u64::MAX))).is_some())
         .count()
 }

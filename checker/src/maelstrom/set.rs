@@ -13,7 +13,7 @@ use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::replicas::{self, Loss, Replicated};
-use super::{Guarantee, History, Violations, unwritten, written};
+use super::{Guarantee, History, Violations, impossible_source_violation, written_value};
 use crate::explain::Anomaly;
 use crate::spec::fields::brief;
 use crate::spec::{Fields, ParseOperation};
@@ -37,8 +37,8 @@ impl Guarantee for Broadcast {
         replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
-    fn lost_twin(operation: &Operation) -> Option<Operation> {
-        GSet::lost_twin(operation)
+    fn make_lost_write(operation: &Operation) -> Option<Operation> {
+        GSet::make_lost_write(operation)
     }
 }
 
@@ -52,7 +52,7 @@ impl Guarantee for GSet {
         replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
-    fn lost_twin(operation: &Operation) -> Option<Operation> {
+    fn make_lost_write(operation: &Operation) -> Option<Operation> {
         (operation.function != "read").then(|| Operation {
             input: Value::map([("value", Value::Literal(":injected".to_owned()))]),
             ..operation.clone()
@@ -65,7 +65,7 @@ fn elements(read: &Operation) -> &[Value] {
 }
 
 /// Returns the word for the elements of this set.
-fn noun(history: &History<'_>) -> &'static str {
+fn element_noun(history: &History<'_>) -> &'static str {
     if history.of("broadcast").next().is_some() {
         "message"
     } else {
@@ -74,9 +74,9 @@ fn noun(history: &History<'_>) -> &'static str {
 }
 
 /// Returns each acknowledged element with the addition that completed first.
-fn acknowledged<'a>(history: &History<'a>) -> Vec<(&'a Value, &'a Operation)> {
+fn acknowledged_elements<'a>(history: &History<'a>) -> Vec<(&'a Value, &'a Operation)> {
     let adds = history.writes().filter(|add| add.ending == Ending::Ok);
-    let mut adds = adds.map(|add| (written(add), add)).collect_vec();
+    let mut adds = adds.map(|add| (written_value(add), add)).collect_vec();
     adds.sort_by_key(|(element, add)| (*element, add.completed));
     adds.dedup_by_key(|(element, _)| *element);
     adds
@@ -99,19 +99,24 @@ impl Replicated for Set {
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
         // For each element, the first addition that did not fail, or else one that did.
         let adds = history.writes().sorted_by_key(|add| add.ending == Ending::Fail).rev();
-        let adds: BTreeMap<&Value, &Operation> = adds.map(|add| (written(add), add)).collect();
+        let adds: BTreeMap<&Value, &Operation> = adds.map(|add| (written_value(add), add)).collect();
 
         let mut reported = BTreeSet::new();
         for read in history.successful("read") {
             for (copies, element) in elements(read).iter().sorted().dedup_with_count() {
                 let add = adds.get(element).copied();
                 let duplicate = (copies > 1).then_some((AnomalyClass::DuplicateElements, " twice in one read"));
-                if let Some((class, why)) = unwritten(add, read).or(duplicate)
+                if let Some((class, why)) = impossible_source_violation(add, read).or(duplicate)
                     && reported.insert(element)
                 {
                     let shown = add.into_iter().chain([read]).collect_vec();
                     found.add(class, &shown, || {
-                        format!("{} {} {}{why}.", history.returned(read), noun(history), brief(element))
+                        format!(
+                            "{} {} {}{why}.",
+                            history.describe_read_result(read),
+                            element_noun(history),
+                            brief(element)
+                        )
                     });
                 }
             }
@@ -119,8 +124,8 @@ impl Replicated for Set {
     }
 
     fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
-        let acknowledged = acknowledged(history);
-        let noun = noun(history);
+        let acknowledged = acknowledged_elements(history);
+        let noun = element_noun(history);
         move |read| {
             let seen: BTreeSet<&Value> = elements(read).iter().collect();
             let mut lost = acknowledged
@@ -130,9 +135,9 @@ impl Replicated for Set {
 
             let sentence = format!(
                 "{} {noun} {}, but the {} does not contain it. That read is missing {} of {} acknowledged {noun}s.",
-                history.acknowledged(add),
+                history.describe_acknowledged_write(add),
                 brief(element),
-                history.final_read(read),
+                history.describe_final_read(read),
                 grouped(1 + lost.count()),
                 grouped(acknowledged.len())
             );
@@ -155,8 +160,8 @@ impl Replicated for Set {
     fn describe_pass(history: &History<'_>, final_reads: usize) -> String {
         format!(
             "all acknowledged {}s ({}) are in every final read ({}); stable-latencies {} ms",
-            noun(history),
-            grouped(acknowledged(history).len()),
+            element_noun(history),
+            grouped(acknowledged_elements(history).len()),
             grouped(final_reads),
             stable_latencies(history)
         )
@@ -164,7 +169,7 @@ impl Replicated for Set {
 }
 
 /// Returns for each key the first read that has an element twice, or one that no client had added.
-pub(crate) fn invented_elements(operations: &[Operation]) -> BTreeMap<&str, Anomaly> {
+pub(crate) fn find_phantom_elements(operations: &[Operation]) -> BTreeMap<&str, Anomaly> {
     let objects = History::split(&[], operations, true);
     let invented = objects.iter().filter_map(|object| {
         let mut found = Violations::default();
@@ -182,7 +187,7 @@ fn stable_latencies(history: &History<'_>) -> String {
         .successful("read")
         .flat_map(|read| elements(read).iter().map(move |element| (element, read)));
     let mut known_ns: BTreeMap<&Value, u64> = BTreeMap::new();
-    for (element, by) in acknowledged(history).into_iter().chain(read) {
+    for (element, by) in acknowledged_elements(history).into_iter().chain(read) {
         let earliest = known_ns.entry(element).or_insert(u64::MAX);
         *earliest = by.completed_ns.unwrap_or(u64::MAX).min(*earliest);
     }

@@ -49,7 +49,7 @@ fn events(rows: &[Row<'_>]) -> Vec<Event> {
 }
 
 /// Returns the outcome of a history and the classes of its findings.
-fn checked<G: Guarantee>(rows: &[Row<'_>]) -> (Outcome, Vec<AnomalyClass>) {
+fn check_history<G: Guarantee>(rows: &[Row<'_>]) -> (Outcome, Vec<AnomalyClass>) {
     let result = check::<G>(&events(rows), &Options::default()).expect("a well-formed history");
     let classes = result.findings.iter().map(|finding| finding.class);
     (result.outcome, classes.collect())
@@ -68,7 +68,7 @@ fn read(node: u16, result: &str) -> Row<'_> {
 
 #[test]
 fn only_final_reads_must_have_every_message() {
-    let broadcast = checked::<Broadcast>;
+    let broadcast = check_history::<Broadcast>;
     let has = read(2, "[1]");
     let lacks = read(2, "[]");
     assert_eq!(broadcast(&[ONE, read(2, "null"), FINAL, read(1, "[1]"), has]), PASS);
@@ -95,8 +95,8 @@ fn only_final_reads_must_have_every_message() {
 }
 
 #[test]
-fn a_set_that_was_not_tested_does_not_pass() {
-    let outcome = |rows: &[Row<'_>]| checked::<Broadcast>(rows).0;
+fn untested_set_does_not_pass() {
+    let outcome = |rows: &[Row<'_>]| check_history::<Broadcast>(rows).0;
     assert_eq!(outcome(&[FINAL, read(1, "[]")]), Outcome::Vacuous);
     assert_eq!(outcome(&[ONE, read(1, "[1]"), FINAL]), Outcome::Vacuous);
     assert_eq!(outcome(&[ONE, read(1, "[1]"), TWO]), Outcome::Vacuous);
@@ -121,12 +121,15 @@ fn a_counter_may_omit_only_indeterminate_additions() {
     let add = |delta, ending| (1, "add", delta, ending, "null");
     let three = add(r#"{"value":3}"#, Ok);
     let others = [add(r#"{"value":7}"#, Fail), add(r#"{"value":-2}"#, Info)];
-    let outcome = |last| checked::<PnCounter>(&[three, others[0], others[1], FINAL, read(2, last)]).0;
+    let outcome = |last| check_history::<PnCounter>(&[three, others[0], others[1], FINAL, read(2, last)]).0;
     let expected = [Outcome::Pass, Outcome::Pass, Outcome::Fail, Outcome::Fail];
     assert_eq!(["3", "1", "2", "10"].map(outcome), expected);
-    assert_eq!(checked::<GCounter>(&[three, FINAL, read(2, "0")]), violation(LostWrite));
     assert_eq!(
-        checked::<GCounter>(&[three, FINAL, read(2, "6")]),
+        check_history::<GCounter>(&[three, FINAL, read(2, "0")]),
+        violation(LostWrite)
+    );
+    assert_eq!(
+        check_history::<GCounter>(&[three, FINAL, read(2, "6")]),
         violation(WrongAnswer)
     );
 
@@ -139,12 +142,12 @@ fn a_counter_may_omit_only_indeterminate_additions() {
         .map(|power| (1, "add", power.as_str(), Info, "null"))
         .collect_vec();
     rows.extend([three, FINAL, read(2, "123456"), read(3, "2")]);
-    assert_eq!(checked::<GCounter>(&rows), violation(LostWrite));
+    assert_eq!(check_history::<GCounter>(&rows), violation(LostWrite));
 }
 
 #[test]
 fn an_echo_equals_its_request() {
-    let echo = |response| checked::<Echo>(&[(1, "echo", r#"{"value":"a"}"#, Ok, response)]);
+    let echo = |response| check_history::<Echo>(&[(1, "echo", r#"{"value":"a"}"#, Ok, response)]);
     assert_eq!(echo(r#""a""#), PASS);
     assert_eq!(echo(r#""b""#), violation(WrongAnswer));
 }
@@ -158,8 +161,8 @@ const fn poll(result: &str) -> Row<'_> {
 }
 
 #[test]
-fn each_way_to_break_a_log_has_a_class() {
-    let kafka = checked::<Kafka>;
+fn classifies_each_log_violation() {
+    let kafka = check_history::<Kafka>;
     let head = poll(r#"{"messages":{"k":[[0,10]]}}"#);
     let tail = poll(r#"{"messages":{"k":[[4,11]]}}"#);
     let from_one = |result| (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, result);
@@ -186,8 +189,8 @@ fn each_way_to_break_a_log_has_a_class() {
 const END: Row<'static> = (2, "poll", r#"{"offsets":{"k":5}}"#, Ok, r#"{"messages":{}}"#);
 
 #[test]
-fn a_durable_log_keeps_what_it_has_acknowledged_or_returned() {
-    let log = checked::<DurableLog>;
+fn durable_log_must_keep_acknowledged_and_polled_messages() {
+    let log = check_history::<DurableLog>;
     let head = poll(r#"{"messages":{"k":[[0,10]]}}"#);
     let ends_early = (2, "poll", r#"{"offsets":{"k":1}}"#, Ok, END.4);
     let on_n3 = |row: Row<'static>| (3, row.1, row.2, row.3, row.4);
@@ -197,7 +200,7 @@ fn a_durable_log_keeps_what_it_has_acknowledged_or_returned() {
     for send in [SECOND, (1, "send", SECOND.2, Info, "null")] {
         let truncated = [FIRST, send, BOTH, FINAL, head, ends_early];
         assert_eq!(log(&truncated), violation(LostWrite));
-        assert_eq!(checked::<Kafka>(&truncated), PASS);
+        assert_eq!(check_history::<Kafka>(&truncated), PASS);
     }
     // A replica that lags is not accused, whether or not the other one gets to the end.
     for other in [head, BOTH] {
@@ -223,7 +226,7 @@ fn a_durable_log_keeps_what_it_has_acknowledged_or_returned() {
 #[test]
 fn offsets_follow_the_order_of_sends() {
     assert_eq!(
-        checked::<DurableLog>(&[SECOND, FIRST, FINAL, BOTH, END]),
+        check_history::<DurableLog>(&[SECOND, FIRST, FINAL, BOTH, END]),
         violation(NotLinearizable)
     );
     // The same sends may overlap.
@@ -239,7 +242,7 @@ fn offsets_follow_the_order_of_sends() {
 
 #[test]
 fn a_consumer_group_may_repeat_messages_but_not_skip_them() {
-    let log = |group: &[Row<'_>]| checked::<DurableLog>(&[&[FIRST, SECOND], group, &[FINAL, BOTH, END]].concat());
+    let log = |group: &[Row<'_>]| check_history::<DurableLog>(&[&[FIRST, SECOND], group, &[FINAL, BOTH, END]].concat());
     let head = (3, "consume", "null", Ok, r#"{"messages":{"k":[[0,10]]}}"#);
     let tail = (4, "consume", "null", Ok, r#"{"messages":{"k":[[4,11]]}}"#);
     let unanswered = |ending| (5, "consume", "null", ending, "null");
@@ -258,7 +261,7 @@ fn a_listed_offset_must_not_skip_uncommitted_messages() {
         let listed = format!(r#"{{"offsets":{{"k":{offset}}}}}"#);
         let list = (2, "list_committed_offsets", r#"{"keys":["k"]}"#, Ok, listed.as_str());
         assert_eq!(
-            checked::<Kafka>(&[FIRST, SECOND, BOTH, commit, list]),
+            check_history::<Kafka>(&[FIRST, SECOND, BOTH, commit, list]),
             expected,
             "{offset}"
         );
@@ -269,14 +272,14 @@ fn a_listed_offset_must_not_skip_uncommitted_messages() {
 fn offsets_may_be_strings() {
     for offset in [r#"{"offset":"4"}"#, r#"{"offset":"4.0"}"#] {
         assert_eq!(
-            checked::<Kafka>(&[FIRST, (1, "send", SECOND.2, Ok, offset), BOTH]),
+            check_history::<Kafka>(&[FIRST, (1, "send", SECOND.2, Ok, offset), BOTH]),
             PASS
         );
     }
 }
 
 #[test]
-fn logs_may_be_in_jepsens_form() {
+fn accepts_jepsen_log_format() {
     let send = (
         1,
         "send",
@@ -293,17 +296,17 @@ fn logs_may_be_in_jepsens_form() {
     );
     let poll = |result| (2, "poll", r#"{"value":[["poll"]]}"#, Ok, result);
     let five = poll(r#"[["poll",{"p":[[0,5]]}]]"#);
-    assert_eq!(checked::<Kafka>(&[send, five]), PASS);
-    assert_eq!(checked::<Kafka>(&[send, other, five]), violation(WrongAnswer));
+    assert_eq!(check_history::<Kafka>(&[send, five]), PASS);
+    assert_eq!(check_history::<Kafka>(&[send, other, five]), violation(WrongAnswer));
     assert_eq!(
-        checked::<Kafka>(&[send, poll(r#"[["poll",{}]]"#)]),
+        check_history::<Kafka>(&[send, poll(r#"[["poll",{}]]"#)]),
         violation(LostWrite)
     );
 }
 
 #[test]
 fn each_element_of_a_listing_appears_and_disappears_once() {
-    let listing = checked::<Listing>;
+    let listing = check_history::<Listing>;
     let add = |ending| (1, "add", r#"{"value":1}"#, ending, "null");
     let remove = |ending| (1, "remove", r#"{"value":1}"#, ending, "null");
     let list = |result| (2, "list", "null", Ok, result);
@@ -331,15 +334,24 @@ fn each_element_of_a_listing_appears_and_disappears_once() {
 
 #[test]
 fn injected_errors_are_caught_unless_indeterminate_writes_hide_them() {
-    fn caught<G: Guarantee>(rows: &[Row<'_>]) -> Vec<(usize, usize)> {
+    fn detection_counts<G: Guarantee>(rows: &[Row<'_>]) -> Vec<(usize, usize)> {
         let result = sensitivity::<G>(&events(rows), 20, &Options::default());
         let kinds = result.expect("a well-formed history").expect("it has writes").caught;
         kinds.iter().map(|kind| (kind.caught, kind.tried)).collect()
     }
-    assert_eq!(caught::<Broadcast>(&[ONE, TWO, FINAL, read(2, "[1,2]")]), [(2, 2); 2]);
-    assert_eq!(caught::<Kafka>(&[FIRST, SECOND, FINAL, BOTH, END]), [(2, 2); 2]);
-    assert_eq!(caught::<DurableLog>(&[FIRST, SECOND, FINAL, BOTH, END]), [(2, 2); 2]);
+    assert_eq!(
+        detection_counts::<Broadcast>(&[ONE, TWO, FINAL, read(2, "[1,2]")]),
+        [(2, 2); 2]
+    );
+    assert_eq!(
+        detection_counts::<Kafka>(&[FIRST, SECOND, FINAL, BOTH, END]),
+        [(2, 2); 2]
+    );
+    assert_eq!(
+        detection_counts::<DurableLog>(&[FIRST, SECOND, FINAL, BOTH, END]),
+        [(2, 2); 2]
+    );
     let add = |node, ending| (node, "add", r#"{"value":1}"#, ending, "null");
     let rows = [add(1, Ok), add(3, Info), FINAL, read(2, "2")];
-    assert_eq!(caught::<GCounter>(&rows), [(0, 1), (1, 1)]);
+    assert_eq!(detection_counts::<GCounter>(&rows), [(0, 1), (1, 1)]);
 }

@@ -21,7 +21,7 @@ pub struct LateStart {
 
 /// Returns the last starting points that leave at least `least` entries that certainly changed something: one with any
 /// state, then one with the initial state, as far as there are any. The entries are in order of their calls.
-pub fn beginnings(entries: &[Entry], least: usize) -> Vec<LateStart> {
+pub fn late_starting_points(entries: &[Entry], least: usize) -> Vec<LateStart> {
     let fresh: Erased = initial(entries);
     let calls = entries
         .iter()

@@ -13,23 +13,23 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use tribunal_history::Value;
 
-use super::{Prover, without_some};
+use super::{Prover, drop_removable_entries};
 use crate::spec::Class;
 use crate::spec::erased::Entry;
-use crate::tokens::{Tokens, is_of_string};
+use crate::tokens::{Tokens, is_string_operation};
 
 /// Returns the entries with few of their reads, and without most operations whose tokens are not in these. Returns all
 /// of them if any operation is neither a read nor a change of a string.
-pub fn drop_unseen(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    if !entries.iter().all(|entry| is_of_string(&entry.class())) {
+pub fn drop_unobserved_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+    if !entries.iter().all(|entry| is_string_operation(&entry.class())) {
         return entries;
     }
     let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
-    let entries = prover.smallest(reads, |kept| seen_by(&entries, kept));
-    let strings: Vec<String> = entries.iter().filter_map(read).collect();
-    let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unseen(entry, &strings);
+    let entries = prover.smallest_illegal_subset(reads, |kept| restrict_to_reads(&entries, kept));
+    let strings: Vec<String> = entries.iter().filter_map(read_result).collect();
+    let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unobserved_write(entry, &strings);
     let unseen = entries.iter().positions(can_go).collect();
-    without_some(prover, entries, unseen)
+    drop_removable_entries(prover, entries, unseen)
 }
 
 /// Returns the entries with as few of the appended tokens as possible. Returns all of them if the reads cannot be split
@@ -38,26 +38,26 @@ pub fn drop_tokens(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
     let Some(tokens) = Tokens::of(&entries) else {
         return entries;
     };
-    let added = tokens.only_added();
+    let added = tokens.append_only_tokens();
     let build = |kept: &[String]| {
         let dropped = added.iter().filter(|token| !kept.contains(token));
         tokens.without(&entries, &dropped.map(String::as_str).collect())
     };
     // The violation may be a read that does not consist of tokens.
-    if !prover.illegal(&build(&added)) {
+    if !prover.proves_illegal(&build(&added)) {
         return entries;
     }
-    prover.smallest(added.clone(), build)
+    prover.smallest_illegal_subset(added.clone(), build)
 }
 
 /// Returns the string that the operation read, if it did.
-fn read(entry: &Entry) -> Option<String> {
+fn read_result(entry: &Entry) -> Option<String> {
     entry.class().string_read()
 }
 
 /// Returns whether the operation wrote or appended something that is in none of the strings. An empty write is always
 /// visible.
-fn is_unseen(entry: &Entry, strings: &[String]) -> bool {
+fn is_unobserved_write(entry: &Entry, strings: &[String]) -> bool {
     match entry.class() {
         Class::Write(Value::Text(made)) | Class::Grow(Value::Text(made)) => {
             !strings.iter().any(|text| text.contains(made.as_str()))
@@ -67,12 +67,12 @@ fn is_unseen(entry: &Entry, strings: &[String]) -> bool {
 }
 
 /// Returns the entries with only these reads, and without indeterminate operations whose token is in none of them.
-fn seen_by(entries: &[Entry], reads: &[usize]) -> Vec<Entry> {
-    let strings: Vec<String> = reads.iter().filter_map(|&index| read(&entries[index])).collect();
+fn restrict_to_reads(entries: &[Entry], reads: &[usize]) -> Vec<Entry> {
+    let strings: Vec<String> = reads.iter().filter_map(|&index| read_result(&entries[index])).collect();
     let reads: BTreeSet<usize> = reads.iter().copied().collect();
     let stays = |(index, entry): &(usize, &Entry)| match entry.class() {
         Class::Read(_) => reads.contains(index),
-        _ => entry.is_required() || !is_unseen(entry, &strings),
+        _ => entry.is_required() || !is_unobserved_write(entry, &strings),
     };
     let left = entries.iter().enumerate().filter(stays);
     left.map(|(_, entry)| entry.clone()).collect()

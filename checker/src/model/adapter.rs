@@ -22,14 +22,14 @@ use crate::spec::{Class, Erased, ParseOperation, Spec, fingerprint_of};
 const DESCRIBED_MAX: usize = 4;
 
 /// A model during one check.
-pub(super) struct Shared<M> {
+pub(super) struct SharedModel<M> {
     pub model: M,
     /// Set when a declared read changes the state, or when several states become possible: a read then rules out some
     /// of them, which changes the set.
     reads_are_unsafe: AtomicBool,
 }
 
-impl<M> Shared<M> {
+impl<M> SharedModel<M> {
     pub fn new(model: M) -> Arc<Self> {
         let reads_are_unsafe = AtomicBool::new(false);
         Arc::new(Self {
@@ -42,7 +42,7 @@ impl<M> Shared<M> {
 /// An operation of a model.
 #[derive(Clone)]
 pub(super) struct Step<M: Model> {
-    pub shared: Arc<Shared<M>>,
+    pub shared: Arc<SharedModel<M>>,
     pub op: M::Op,
     key: Option<String>,
     is_read: bool,
@@ -50,7 +50,7 @@ pub(super) struct Step<M: Model> {
 
 impl<M: Model> Step<M> {
     /// Creates a step that is neither partitioned nor declared a read.
-    pub fn new(shared: &Arc<Shared<M>>, op: M::Op) -> Self {
+    pub fn new(shared: &Arc<SharedModel<M>>, op: M::Op) -> Self {
         let shared = Arc::clone(shared);
         Self {
             shared,
@@ -63,15 +63,15 @@ impl<M: Model> Step<M> {
 
 /// The states that a model may be in.
 #[derive(Clone)]
-pub(super) struct States<M: Model> {
+pub(super) struct PossibleStates<M: Model> {
     /// Only the default has none, and the engines replace that by [`Spec::initial`].
-    shared: Option<Arc<Shared<M>>>,
+    shared: Option<Arc<SharedModel<M>>>,
     /// Distinct, and sorted by fingerprint.
     pub all: Vec<M::State>,
 }
 
-impl<M: Model> States<M> {
-    pub fn initial_of(shared: &Arc<Shared<M>>) -> Self {
+impl<M: Model> PossibleStates<M> {
+    pub fn initial_of(shared: &Arc<SharedModel<M>>) -> Self {
         Self {
             shared: Some(Arc::clone(shared)),
             all: vec![shared.model.initial()],
@@ -128,12 +128,12 @@ impl<M: Model> States<M> {
 
     pub fn describe(&self) -> String {
         let describe = |state| Some(self.shared.as_ref()?.model.describe_state(state));
-        alternatives(self.all.iter().filter_map(describe))
+        join_with_or(self.all.iter().filter_map(describe))
     }
 }
 
 /// Joins the first few descriptions with "or".
-fn alternatives(descriptions: impl Iterator<Item = String>) -> String {
+fn join_with_or(descriptions: impl Iterator<Item = String>) -> String {
     let mut shown = descriptions.unique().take(DESCRIBED_MAX + 1).collect_vec();
     if let Some(last) = shown.get_mut(DESCRIBED_MAX) {
         "others".clone_into(last);
@@ -142,7 +142,7 @@ fn alternatives(descriptions: impl Iterator<Item = String>) -> String {
 }
 
 /// Shortens a description to its end, where states that grow differ.
-pub(super) fn shortened(text: String) -> String {
+pub(super) fn truncate_start(text: String) -> String {
     let text = Value::Text(text);
     match (brief(&text), text) {
         (short, Value::Text(text)) if !short.starts_with('…') => text,
@@ -150,7 +150,7 @@ pub(super) fn shortened(text: String) -> String {
     }
 }
 
-impl<M: Model> Spec for States<M> {
+impl<M: Model> Spec for PossibleStates<M> {
     type Op = Step<M>;
     /// None is the result of an operation that is impossible.
     type Ret = Option<M::Ret>;
@@ -182,7 +182,7 @@ impl<M: Model> Spec for States<M> {
 
 /// Reads the operations of one history for one model.
 pub(super) struct ModelReader<'a, M: Model> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<SharedModel<M>>,
     pub history: &'a History<M::Op, M::Ret>,
     trusts_reads: bool,
 }
@@ -196,7 +196,7 @@ impl<'a, M: Model> ModelReader<'a, M> {
         is_proved: impl Fn(&T) -> bool,
     ) -> T {
         let mut reader = Self {
-            shared: Shared::new(model.clone()),
+            shared: SharedModel::new(model.clone()),
             history,
             trusts_reads: history.calls.iter().any(|(op, _)| model.is_read(op)),
         };
@@ -210,21 +210,21 @@ impl<'a, M: Model> ModelReader<'a, M> {
 }
 
 /// Restores the types of a state, an operation and a result.
-fn typed<'a, M: Model>(
+fn downcast_step<'a, M: Model>(
     state: &'a Erased,
     op: &'a erased::Op,
     ret: &'a erased::Ret,
-) -> Option<(&'a States<M>, &'a Step<M>, &'a M::Ret)> {
+) -> Option<(&'a PossibleStates<M>, &'a Step<M>, &'a M::Ret)> {
     Some((
         state.get()?,
-        op.get::<States<M>>()?,
+        op.get::<PossibleStates<M>>()?,
         ret.get::<Option<M::Ret>>()?.as_ref()?,
     ))
 }
 
 impl<M: Model> Reader for ModelReader<'_, M> {
     fn specification(&self) -> TypeId {
-        TypeId::of::<States<M>>()
+        TypeId::of::<PossibleStates<M>>()
     }
 
     fn name(&self) -> &'static str {
@@ -239,7 +239,7 @@ impl<M: Model> Reader for ModelReader<'_, M> {
             ..Step::new(&self.shared, op.clone())
         };
         let ret = ret.is_some().then(|| erased::Ret::new(ret.clone()));
-        Ok((erased::Op::new::<States<M>>(step), ret))
+        Ok((erased::Op::new::<PossibleStates<M>>(step), ret))
     }
 
     fn observes(&self, _: &erased::Op, _: &erased::Ret) -> bool {
@@ -255,7 +255,8 @@ impl<M: Model> Reader for ModelReader<'_, M> {
     }
 
     fn answer_as_told(&self, state: &mut Erased, op: &erased::Op, recorded: &erased::Ret) -> erased::Ret {
-        let expected = typed::<M>(state, op, recorded).and_then(|(states, step, ret)| states.expected(step, ret));
+        let expected =
+            downcast_step::<M>(state, op, recorded).and_then(|(states, step, ret)| states.expected(step, ret));
         let ret = expected.map_or_else(|| recorded.clone(), |ret| erased::Ret::new(Some(ret)));
         state.is_valid_step(op, &ret);
         ret
@@ -271,21 +272,23 @@ impl<M: Model> Reader for ModelReader<'_, M> {
     }
 
     fn refusal(&self, state: &Erased, op: &erased::Op, ret: &erased::Ret) -> Option<String> {
-        let (states, step, ret) = typed::<M>(state, op, ret)?;
+        let (states, step, ret) = downcast_step::<M>(state, op, ret)?;
         let outcomes = states.outcomes(step, Some(ret));
         if outcomes.iter().any(|(_, allowed)| allowed == ret) {
             return None;
         }
-        let state = shortened(states.describe());
-        let allowed = outcomes.iter().map(|(_, allowed)| shortened(format!("{allowed:?}")));
+        let state = truncate_start(states.describe());
+        let allowed = outcomes
+            .iter()
+            .map(|(_, allowed)| truncate_start(format!("{allowed:?}")));
         Some(match outcomes.is_empty() {
             true => format!("the model does not allow it in state {state}"),
-            false => format!("the model returns {} in state {state}", alternatives(allowed)),
+            false => format!("the model returns {} in state {state}", join_with_or(allowed)),
         })
     }
 }
 
-impl<M: Model> Default for States<M> {
+impl<M: Model> Default for PossibleStates<M> {
     fn default() -> Self {
         Self {
             shared: None,
@@ -294,15 +297,15 @@ impl<M: Model> Default for States<M> {
     }
 }
 
-impl<M: Model> PartialEq for States<M> {
+impl<M: Model> PartialEq for PossibleStates<M> {
     fn eq(&self, other: &Self) -> bool {
         self.all == other.all
     }
 }
 
-impl<M: Model> Eq for States<M> {}
+impl<M: Model> Eq for PossibleStates<M> {}
 
-impl<M: Model> Hash for States<M> {
+impl<M: Model> Hash for PossibleStates<M> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.all.hash(hasher);
     }

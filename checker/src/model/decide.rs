@@ -1,11 +1,11 @@
 //! Decides the partitions of a model's history: by the guided search first, and by the general engines if that fails.
 
-use super::adapter::{ModelReader, States};
+use super::adapter::{ModelReader, PossibleStates};
 use super::{History, Model, guided};
 use crate::budget::Budget;
 use crate::linearizability::rounds::{self, Decision, Decisions, Engine};
 use crate::linearizability::{Linearization, greedy};
-use crate::sensitivity::{Sensitivity, of_decided};
+use crate::sensitivity::{Sensitivity, measure_with_decider};
 use crate::spec::erased::{Partition, restore};
 use crate::verdict::Options;
 
@@ -39,7 +39,10 @@ fn find_order<M: Model>(partition: &Partition<'_>, budget: &mut Budget) -> Optio
     let greedy = (entries.len() > LONG).then(|| greedy::walk(entries));
     budget.spend(greedy.as_ref().map_or(0, |(_, steps)| *steps));
     let order = greedy.and_then(|(order, _)| order.ok()).or_else(|| {
-        let typed: Vec<_> = entries.iter().map(|entry| restore::<States<M>>(entry)).collect();
+        let typed: Vec<_> = entries
+            .iter()
+            .map(|entry| restore::<PossibleStates<M>>(entry))
+            .collect();
         guided::search(&typed, budget)
     })?;
     Linearization::new(entries, order).ok()
@@ -54,6 +57,6 @@ pub fn sensitivity<M: Model>(
     options: &Options,
 ) -> Option<Sensitivity> {
     let decide = |partitions: &[Partition<'_>], budget: &mut Budget| decide::<M>(partitions, budget).decisions;
-    let measure = |reader: &ModelReader<'_, M>| of_decided(reader, &history.events, each, options, &decide);
+    let measure = |reader: &ModelReader<'_, M>| measure_with_decider(reader, &history.events, each, options, &decide);
     ModelReader::run(model, history, measure, |_| false).ok()?
 }

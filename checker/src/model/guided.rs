@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use super::Model;
-use super::adapter::States;
+use super::adapter::PossibleStates;
 use crate::budget::Budget;
 use crate::random::Draw;
 use crate::spec::{Entry, Spec};
@@ -26,8 +26,8 @@ const INDETERMINATE_MAX: usize = 16;
 const BUDGET_INTERVAL: usize = 256;
 
 /// Returns a linearization of `entries`, which are in order of their calls, if it finds one.
-pub(super) fn search<M: Model>(entries: &[Entry<States<M>>], budget: &mut Budget) -> Option<Vec<u32>> {
-    let initial = States::initial(&entries.first()?.op);
+pub(super) fn search<M: Model>(entries: &[Entry<PossibleStates<M>>], budget: &mut Budget) -> Option<Vec<u32>> {
+    let initial = PossibleStates::initial(&entries.first()?.op);
     let mut search = Search::new(entries, &initial);
     let mut position = Position::default();
     let candidates = search.candidates(&mut position, &initial);
@@ -77,7 +77,7 @@ pub(super) fn search<M: Model>(entries: &[Entry<States<M>>], budget: &mut Budget
 }
 
 struct Search<'a, M: Model> {
-    entries: &'a [Entry<States<M>>],
+    entries: &'a [Entry<PossibleStates<M>>],
     /// The operations whose result depends on earlier ones, in order of their ends, each with its recorded result.
     observers: Vec<(usize, String)>,
     /// The indeterminate operations that may change the state, in order of their calls.
@@ -110,12 +110,12 @@ struct Frame<M: Model> {
 
 struct Candidate<M: Model> {
     index: usize,
-    state: States<M>,
+    state: PossibleStates<M>,
     score: usize,
 }
 
 impl<'a, M: Model> Search<'a, M> {
-    fn new(entries: &'a [Entry<States<M>>], initial: &States<M>) -> Self {
+    fn new(entries: &'a [Entry<PossibleStates<M>>], initial: &PossibleStates<M>) -> Self {
         let mut search = Self {
             entries,
             observers: Vec::new(),
@@ -138,7 +138,7 @@ impl<'a, M: Model> Search<'a, M> {
         search
     }
 
-    fn prefetch<'s>(&'s self, steps: impl Iterator<Item = (&'s States<M>, usize)>) {
+    fn prefetch<'s>(&'s self, steps: impl Iterator<Item = (&'s PossibleStates<M>, usize)>) {
         let steps = steps.map(|(states, index)| (states, &self.entries[index].op.op));
         let mut steps = steps.flat_map(|(states, op)| states.all.iter().map(move |state| (state, op)));
         self.entries[0].op.shared.model.prefetch(&mut steps);
@@ -168,7 +168,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Completes `position`, and returns the legal steps from it in `state`.
-    fn candidates(&mut self, position: &mut Position, state: &States<M>) -> Vec<Candidate<M>> {
+    fn candidates(&mut self, position: &mut Position, state: &PossibleStates<M>) -> Vec<Candidate<M>> {
         self.admit(position);
         let begun = self.indeterminate.partition_point(|&index| index < position.admitted);
         let indeterminate = self.indeterminate[..begun].iter().rev().take(INDETERMINATE_MAX);

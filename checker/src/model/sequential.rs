@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stateright::semantics::SequentialSpec;
 
 use super::Model;
-use super::adapter::{Shared, States, Step};
+use super::adapter::{PossibleStates, SharedModel, Step};
 
 /// A model as stateright's `SequentialSpec`: `LinearizabilityTester::new(Sequential::new(Stack))`. It needs the
 /// `stateright` feature.
@@ -17,23 +17,23 @@ use super::adapter::{Shared, States, Step};
 /// [outcomes](Model::outcomes) of a nondeterministic step.
 #[derive(Clone)]
 pub struct Sequential<M: Model> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<SharedModel<M>>,
     /// The objects that operations have concerned, by key.
-    objects: BTreeMap<Option<String>, States<M>>,
+    objects: BTreeMap<Option<String>, PossibleStates<M>>,
 }
 
 impl<M: Model> Sequential<M> {
     /// Wraps a model in its initial state.
     pub fn new(model: M) -> Self {
         Self {
-            shared: Shared::new(model),
+            shared: SharedModel::new(model),
             objects: BTreeMap::new(),
         }
     }
 
-    fn object(&mut self, op: &M::Op) -> (&mut States<M>, Step<M>) {
+    fn object(&mut self, op: &M::Op) -> (&mut PossibleStates<M>, Step<M>) {
         let object = self.objects.entry(self.shared.model.partition(op));
-        let object = object.or_insert_with(|| States::initial_of(&self.shared));
+        let object = object.or_insert_with(|| PossibleStates::initial_of(&self.shared));
         (object, Step::new(&self.shared, op.clone()))
     }
 }

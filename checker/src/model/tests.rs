@@ -63,7 +63,7 @@ type StackRecorder = Recorder<Op, Option<u64>>;
 type StackHistory = History<Op, Option<u64>>;
 
 /// The definition of linearizability, which shares nothing with the engines or the adapter.
-fn has_order(model: &Stack, history: &StackHistory, state: &Vec<u64>, left: &[usize]) -> bool {
+fn is_linearizable_by_brute_force(model: &Stack, history: &StackHistory, state: &Vec<u64>, left: &[usize]) -> bool {
     let end = |index: usize| {
         Some(&history.operations[index])
             .filter(|one| one.ending == Ending::Ok)?
@@ -78,7 +78,9 @@ fn has_order(model: &Stack, history: &StackHistory, state: &Vec<u64>, left: &[us
             outcomes.retain(|(_, result)| ret.is_none_or(|ret| ret == *result));
             let rest: Vec<usize> = left.iter().copied().filter(|&other| other != index).collect();
             rest.iter().all(|&other| end(other).is_none_or(|end| end > invoked))
-                && outcomes.iter().any(|(next, _)| has_order(model, history, next, &rest))
+                && outcomes
+                    .iter()
+                    .any(|(next, _)| is_linearizable_by_brute_force(model, history, next, &rest))
         })
 }
 
@@ -111,7 +113,8 @@ fn verdicts_agree_with_trying_every_order_and_with_stateright() {
             }
         }
         let history = recorder.history();
-        let expected = has_order(&model, &history, &Vec::new(), &Vec::from_iter(0..history.calls.len()));
+        let expected =
+            is_linearizable_by_brute_force(&model, &history, &Vec::new(), &Vec::from_iter(0..history.calls.len()));
         let verdict = check(&model, &history);
         let is_legal = matches!(verdict.outcome(), Outcome::Pass | Outcome::Vacuous);
         assert!(is_legal || verdict.outcome() == Outcome::Fail, "seed {seed}: {verdict}");
@@ -142,7 +145,7 @@ fn a_panic_is_indeterminate_and_a_failure_has_no_effect() {
 }
 
 /// Returns the message with which `assert_linearizable` panics.
-fn message(history: &StackHistory) -> String {
+fn panic_message(history: &StackHistory) -> String {
     let verdict = check(&STACK, history);
     *catch_unwind(|| verdict.assert_linearizable())
         .unwrap_err()
@@ -152,7 +155,7 @@ fn message(history: &StackHistory) -> String {
 
 #[test]
 fn an_empty_history_does_not_pass() {
-    assert!(message(&Recorder::new().history()).starts_with("Nothing was checked"));
+    assert!(panic_message(&Recorder::new().history()).starts_with("Nothing was checked"));
 }
 
 #[test]
@@ -171,7 +174,7 @@ fn a_long_violation_is_explained_by_a_few_operations_and_a_page() {
     pops.into_iter().for_each(|call| call.ok(Some(7)));
     recorder.record(Op::Push(8), || None);
 
-    let message = message(&recorder.history());
+    let message = panic_message(&recorder.history());
     for part in [
         "No order of the 6 operations",
         "excerpt",
@@ -221,7 +224,7 @@ impl Model for Logs {
 }
 
 /// Records concurrent appends of single characters to each of two keys, then a read of each.
-fn appends(appended: &str, read: &str) -> History<(u8, String), String> {
+fn concurrent_append_history(appended: &str, read: &str) -> History<(u8, String), String> {
     let recorder = Recorder::new();
     for key in 0..2 {
         let calls: Vec<_> = appended.chars().map(|c| recorder.invoke((key, c.into()))).collect();
@@ -233,7 +236,10 @@ fn appends(appended: &str, read: &str) -> History<(u8, String), String> {
 
 #[test]
 fn concurrent_appends_take_few_steps() {
-    let verdict = check(&Logs, &appends("abcdefghijklmnop", "ponmlkjihgfedcba"));
+    let verdict = check(
+        &Logs,
+        &concurrent_append_history("abcdefghijklmnop", "ponmlkjihgfedcba"),
+    );
     assert!(verdict.is_linearizable(), "{verdict}");
     assert_eq!(verdict.judgement().partitions, 2);
     assert!(verdict.judgement().steps < 1_000, "{}", verdict.judgement().steps);
@@ -241,17 +247,20 @@ fn concurrent_appends_take_few_steps() {
 
 #[test]
 fn a_wrongly_declared_read_does_not_change_the_verdict() {
-    assert_eq!(check(&Logs, &appends("!a", "a!")).outcome(), Outcome::Pass);
-    let verdict = check(&Logs, &appends("!a", "a"));
+    assert_eq!(
+        check(&Logs, &concurrent_append_history("!a", "a!")).outcome(),
+        Outcome::Pass
+    );
+    let verdict = check(&Logs, &concurrent_append_history("!a", "a"));
     assert_eq!(verdict.outcome(), Outcome::Fail);
     assert_eq!(verdict.judgement().findings[0].operations.len(), 3, "{verdict}");
 }
 
 #[cfg(feature = "page")]
 #[test]
-fn text_stays_text_on_the_page() {
+fn page_escapes_html() {
     for read in ["<", "<b>"] {
-        let page = check(&Logs, &appends("<", read)).page();
+        let page = check(&Logs, &concurrent_append_history("<", read)).page();
         assert!(page.contains("&quot;&lt;&quot;") && !page.contains("<b>"), "{page}");
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tribunal_history::finding::Linearized;
 use tribunal_history::{AnomalyClass, Finding, Outcome};
 
-use super::adapter::{ModelReader, shortened};
+use super::adapter::{ModelReader, truncate_start};
 use super::decide::decide;
 use super::excerpt::excerpt;
 use super::{History, Model};
@@ -18,7 +18,7 @@ use crate::explain::draw;
 use crate::linearizability::initial;
 use crate::linearizability::rounds::Decision;
 use crate::minimise::minimise_erased;
-use crate::objects::{ObjectDecisions, explained};
+use crate::objects::{ObjectDecisions, verdict_with_findings};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Erased, Spec};
 use crate::verdict::{HistoryVerdict, Options};
@@ -58,13 +58,13 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         let decided = decide::<M>(partitions, budget);
         let orders = partitions.iter().zip(&decided.decisions);
         let sampled = orders.filter_map(|(partition, decision)| match decision {
-            Decision::Linearizable(order) if !order.is_empty() => Some(sample(reader, partition, order)),
+            Decision::Linearizable(order) if !order.is_empty() => Some(linearization_prefix(reader, partition, order)),
             _ => None,
         });
         samples.extend(sampled.take(SAMPLES_MAX));
         let is_illegal = |decision: &Decision| matches!(decision, Decision::NotLinearizable);
         if reader.history.is_parsed && decided.decisions.iter().all(is_illegal) {
-            hint = shape_hint(reader, partitions);
+            hint = model_mismatch_hint(reader, partitions);
         }
         decided
     };
@@ -82,7 +82,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
         starts.borrow_mut().insert(key, excerpt.start.value());
         excerpt
     };
-    let mut result = explained(reader, events, operations, options, &checked, budget, &minimise);
+    let mut result = verdict_with_findings(reader, events, operations, options, &checked, budget, &minimise);
     for finding in &mut result.findings {
         if let Some(start) = starts.borrow_mut().remove(&finding.key) {
             finding.sentence += " This is an excerpt. It starts from the state after one legal order of the earlier operations; \
@@ -104,7 +104,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
 
 /// Returns a hint if no key has a successful operation that the model accepts as the first. A store is rarely that
 /// broken, so the history and the model probably write the same result in different ways.
-fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>]) -> Option<String> {
+fn model_mismatch_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>]) -> Option<String> {
     let first_rejected = |partition: &Partition<'_>| {
         let first = *partition
             .entries
@@ -123,7 +123,7 @@ fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>
         let recorded = reader.history.call(operation).1.as_ref()?;
         let refusal = reader.refusal(&start, &first.op, first.ret.as_ref()?)?;
         let function = &operation.function;
-        let recorded = shortened(format!("{recorded:?}"));
+        let recorded = truncate_start(format!("{recorded:?}"));
         Some(format!(
             "the recorded output of {function} is {recorded}, but {refusal}"
         ))
@@ -138,7 +138,7 @@ fn shape_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Partition<'_>
 }
 
 /// Returns the first operations of a linearization, with the state after each.
-fn sample<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, order: &[u32]) -> Finding {
+fn linearization_prefix<M: Model>(reader: &ModelReader<'_, M>, partition: &Partition<'_>, order: &[u32]) -> Finding {
     let all = order.len();
     let shown = order.len().min(SAMPLE_OPERATIONS_MAX);
     let on = partition.key.as_ref().map(|key| format!(" on key {key}"));

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::linearizability::wgl::failures::is_within;
+use crate::linearizability::wgl::failure_cache::is_within;
 
 /// The number of indeterminate operations that are linearized, by class, sorted, without zeros.
 pub type UsedIndeterminate = Arc<[(u32, u32)]>;
@@ -33,7 +33,7 @@ impl Antichains {
     }
 
     /// Returns whether no configuration that was admitted later dominates this one.
-    pub fn holds(&self, key: Key, used: &UsedIndeterminate) -> bool {
+    pub fn is_undominated(&self, key: Key, used: &UsedIndeterminate) -> bool {
         self.met.get(&key).is_some_and(|met| met.contains(used))
     }
 }
@@ -44,7 +44,7 @@ pub fn count(used: &[(u32, u32)], class: u32) -> u32 {
 }
 
 /// Adds one operation of a class.
-pub fn one_more(used: &UsedIndeterminate, class: u32) -> UsedIndeterminate {
+pub fn with_one_more_used(used: &UsedIndeterminate, class: u32) -> UsedIndeterminate {
     let mut more = used.to_vec();
     match more.binary_search_by_key(&class, |(class, _)| *class) {
         Ok(index) => more[index].1 += 1,

@@ -74,7 +74,7 @@ impl Blocks {
 
     /// Returns the blocks that are dead if every operation that ends later was called at `watermark` or later: another
     /// block has its first end before that, and its last call after the first end of this one.
-    pub fn dead(&self, watermark: u64) -> ClosedBlocks {
+    pub fn closed_blocks(&self, watermark: u64) -> ClosedBlocks {
         let mut dead = ClosedBlocks {
             furthest: (0, usize::MAX),
             second: 0,

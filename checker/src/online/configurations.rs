@@ -16,7 +16,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::Reason;
-use super::antichain::{Antichains, Key, UsedIndeterminate, count, one_more};
+use super::antichain::{Antichains, Key, UsedIndeterminate, count, with_one_more_used};
 use super::delayed::Object;
 use super::key::StopReason;
 use crate::sort::sort_by_number;
@@ -72,7 +72,7 @@ struct Configuration {
 
 /// The result of following the revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum RevisionStep {
     /// The requested operation was linearized.
     Linearized,
     /// A revision is missing: no operation that succeeded created it.
@@ -106,7 +106,7 @@ struct Indeterminate {
 
 /// The search that linearizes one operation in all configurations.
 #[derive(Default)]
-struct Closure {
+struct ClosureSearch {
     bit: u128,
     work: VecDeque<Configuration>,
     waiting: Antichains,
@@ -123,7 +123,7 @@ impl Configuration {
     }
 }
 
-impl Closure {
+impl ClosureSearch {
     fn admit(&mut self, next: Configuration) {
         if next.linearized & self.bit != 0 {
             if self.finished.admit(next.key(), &next.used) {
@@ -160,19 +160,19 @@ impl Configurations {
 
     /// Linearizes the open operation with this bit in all configurations.
     fn linearize(&mut self, bit: u128) -> Result<(), StopReason> {
-        let mut closure = Closure {
+        let mut closure = ClosureSearch {
             bit,
-            ..Closure::default()
+            ..ClosureSearch::default()
         };
         let mut done = Vec::new();
         let mut work = Vec::new();
         let mut is_gap = false;
         for mut configuration in std::mem::take(&mut self.all) {
             match self.follow_revisions(&mut configuration, &mut closure) {
-                Next::Linearized => done.push(configuration),
-                Next::Lost => {}
+                RevisionStep::Linearized => done.push(configuration),
+                RevisionStep::Lost => {}
                 next => {
-                    is_gap |= next == Next::Gap;
+                    is_gap |= next == RevisionStep::Gap;
                     work.push(configuration);
                 }
             }
@@ -180,7 +180,7 @@ impl Configurations {
         if work.is_empty() && !done.is_empty() {
             self.steps_left = self.steps_left.saturating_sub(closure.steps);
             self.all = done;
-            self.drop_used();
+            self.drop_used_indeterminates();
             return Ok(());
         }
         // A client that is not in the history may have created the missing revision.
@@ -191,15 +191,15 @@ impl Configurations {
                 closure.is_cut = true;
                 break;
             }
-            if closure.waiting.holds(from.key(), &from.used) {
+            if closure.waiting.is_undominated(from.key(), &from.used) {
                 self.expand(&mut closure, &from);
             }
         }
         self.steps_left = self.steps_left.saturating_sub(closure.steps);
         self.is_complete &= !closure.is_cut;
-        let Closure { mut done, finished, .. } = closure;
-        done.retain(|configuration| finished.holds(configuration.key(), &configuration.used));
-        self.drop_late_choices(&mut done);
+        let ClosureSearch { mut done, finished, .. } = closure;
+        done.retain(|configuration| finished.is_undominated(configuration.key(), &configuration.used));
+        self.drop_derivable_configurations(&mut done);
         if done.is_empty() {
             return Err(match self.is_complete {
                 true => StopReason::Violated(Reason::NoOrder),
@@ -211,16 +211,16 @@ impl Configurations {
             done.truncate(LIKELY_MAX);
         }
         self.all = done;
-        self.drop_used();
+        self.drop_used_indeterminates();
         Ok(())
     }
 
     /// Linearizes operations in the order of their revisions, until the one with the requested bit is linearized or the
     /// revisions do not determine the next one.
-    fn follow_revisions(&self, configuration: &mut Configuration, closure: &mut Closure) -> Next {
+    fn follow_revisions(&self, configuration: &mut Configuration, closure: &mut ClosureSearch) -> RevisionStep {
         while configuration.linearized & closure.bit == 0 {
             let Some(next) = self.next_by_revision(configuration) else {
-                return Next::Any;
+                return RevisionStep::Any;
             };
             let mut state = configuration.state.clone();
             if !next.entry.step(&mut state) {
@@ -228,13 +228,13 @@ impl Configurations {
                 // If it would create the revision that it only reads, that revision is missing too.
                 let reads = Erased::class(&next.entry.op, Some(&ret)).is_read();
                 let is_gap = (Erased::witness(&next.entry.op, &ret), reads) < (next.revision, next.reads);
-                return if is_gap { Next::Gap } else { Next::Lost };
+                return if is_gap { RevisionStep::Gap } else { RevisionStep::Lost };
             }
             configuration.linearized |= next.bit;
             configuration.state = state;
             closure.steps += 1;
         }
-        Next::Linearized
+        RevisionStep::Linearized
     }
 
     /// Returns the operation with the lowest revision of those that are not linearized, if all of them have one.
@@ -250,7 +250,7 @@ impl Configurations {
     }
 
     /// Extends a configuration by each possible operation.
-    fn expand(&self, closure: &mut Closure, from: &Configuration) {
+    fn expand(&self, closure: &mut ClosureSearch, from: &Configuration) {
         // Operations whose order is given by revisions have been tried already.
         let open = if self.next_by_revision(from).is_some() {
             &[][..]
@@ -273,7 +273,7 @@ impl Configurations {
                     used: from.used.clone(),
                     cost: from.cost,
                 };
-                self.go_on(closure, next);
+                self.enqueue_configuration(closure, next);
             }
         }
         let are_plain = self.indeterminate.iter().all(|group| group.is_plain);
@@ -288,22 +288,22 @@ impl Configurations {
             closure.steps += 1;
             let mut state = from.state.clone();
             state.invoke(&group.op);
-            if state == from.state || are_plain && !self.may_be_seen(&state, from.linearized) {
+            if state == from.state || are_plain && !self.may_be_observed(&state, from.linearized) {
                 continue;
             }
             let next = Configuration {
                 state,
                 linearized: from.linearized,
-                used: one_more(&from.used, group.class),
+                used: with_one_more_used(&from.used, group.class),
                 cost: from.cost.saturating_add(1 + age),
             };
-            self.go_on(closure, next);
+            self.enqueue_configuration(closure, next);
         }
     }
 
     /// Returns whether one of the open operations may observe `state`, or a state that grows from it, before it is
     /// overwritten.
-    fn may_be_seen(&self, state: &Erased, linearized: u128) -> bool {
+    fn may_be_observed(&self, state: &Erased, linearized: u128) -> bool {
         let mut left = self.open.iter().filter(|open| linearized & open.bit == 0);
         left.any(|open| match (&open.class, open.class.observed()) {
             (Class::Write(_), _) => false,
@@ -313,9 +313,9 @@ impl Configurations {
     }
 
     /// Linearizes the reads that fit a configuration and queues it, unless it is a dead end.
-    fn go_on(&self, closure: &mut Closure, mut next: Configuration) {
+    fn enqueue_configuration(&self, closure: &mut ClosureSearch, mut next: Configuration) {
         self.linearize_reads(&mut next);
-        if self.follow_revisions(&mut next, closure) != Next::Lost {
+        if self.follow_revisions(&mut next, closure) != RevisionStep::Lost {
             closure.admit(next);
         }
     }
@@ -331,7 +331,7 @@ impl Configurations {
     }
 
     /// Drops indeterminate operations that all configurations have used.
-    fn drop_used(&mut self) {
+    fn drop_used_indeterminates(&mut self) {
         let Some(first) = self.all.first() else { return };
         let least = |class| self.all.iter().map(|one| count(&one.used, class)).min().unwrap_or(0);
         let by_all = first.used.iter().map(|&(class, _)| (class, least(class)));
@@ -353,7 +353,7 @@ impl Configurations {
 
     /// Drops configurations that another one leads to by an operation that is still open: it need not be linearized
     /// yet.
-    fn drop_late_choices(&self, done: &mut Vec<Configuration>) {
+    fn drop_derivable_configurations(&self, done: &mut Vec<Configuration>) {
         if done.len() < 2 {
             return;
         }

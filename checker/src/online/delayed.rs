@@ -14,8 +14,8 @@ use tribunal_history::operation::PairError;
 use tribunal_history::{CompletionView, Ending, EventView, InvocationView, NodeId, Operation, ProcessId, Seq};
 
 use super::key::StopReason;
-use super::{Follow, Followed, Reason, Violation, in_order};
-use crate::linearizability::QuickMap;
+use super::{Follow, Followed, Reason, Violation, ensure_increasing_seq};
+use crate::linearizability::FastHashMap;
 use crate::spec::erased::{Entry, Op, Reader, Ret};
 use crate::spec::{Erased, Spec};
 use crate::verdict::CheckError;
@@ -61,11 +61,11 @@ const OBJECTS_MAX: usize = 1 << 23;
 #[derive(Clone)]
 pub struct Delayed<T: Object> {
     reader: &'static dyn Reader,
-    objects: QuickMap<Box<str>, Slot<T, T::Rest>>,
+    objects: FastHashMap<Box<str>, ObjectSlot<T, T::Rest>>,
     /// Number of objects at which to look again for those that can be dropped.
     sweep_at: usize,
     /// Operations whose events were not all passed to their objects.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingOperation>,
     /// The number of the first operation in `pending`.
     first: u64,
     /// Number of operations whose beginning was passed to their objects.
@@ -73,7 +73,7 @@ pub struct Delayed<T: Object> {
     /// The events to pass: beginnings, and ends of operations that succeeded, in order.
     events: VecDeque<(u64, Moment)>,
     /// The numbers of open operations.
-    open: QuickMap<ProcessId, u64>,
+    open: FastHashMap<ProcessId, u64>,
     /// Open operations that were counted as indeterminate.
     late: BTreeMap<u64, Operation>,
     previous: Option<Seq>,
@@ -88,7 +88,7 @@ enum Moment {
 
 /// An operation with its outcome, as far as it is known.
 #[derive(Clone)]
-struct Pending {
+struct PendingOperation {
     operation: Operation,
     op: Op,
     ret: Option<Ret>,
@@ -99,7 +99,7 @@ struct Pending {
 
 /// An object, in the form in which it is kept.
 #[derive(Clone)]
-enum Slot<T, R> {
+enum ObjectSlot<T, R> {
     Resting(R),
     Followed(Box<T>),
     /// The object is violated or given up.
@@ -111,20 +111,20 @@ impl<T: Object> Delayed<T> {
     pub fn new(reader: &'static dyn Reader) -> Self {
         Self {
             reader,
-            objects: QuickMap::default(),
+            objects: FastHashMap::default(),
             sweep_at: SWEEP_AT_MIN,
             pending: VecDeque::new(),
             first: 0,
             begun: 0,
             events: VecDeque::new(),
-            open: QuickMap::default(),
+            open: FastHashMap::default(),
             late: BTreeMap::new(),
             previous: None,
             followed: Followed::default(),
         }
     }
 
-    fn invoked(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
+    fn on_invocation(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
         let InvocationView { seq, process, .. } = *invocation;
         self.followed.operations += 1;
         let operation = Operation {
@@ -151,7 +151,7 @@ impl<T: Object> Delayed<T> {
         }
         self.open.insert(process, number);
         self.events.push_back((number, Moment::Begin));
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingOperation {
             operation,
             op,
             ret,
@@ -169,7 +169,7 @@ impl<T: Object> Delayed<T> {
         }
     }
 
-    fn completed(&mut self, completion: &CompletionView<'_>) -> Result<(), CheckError> {
+    fn on_completion(&mut self, completion: &CompletionView<'_>) -> Result<(), CheckError> {
         let CompletionView { seq, process, .. } = *completion;
         let number = self
             .open
@@ -186,7 +186,7 @@ impl<T: Object> Delayed<T> {
             complete(&mut operation);
             let (op, _) = self.reader.parse(&operation)?;
             if completion.ending != Ending::Info {
-                let _ = self.on(&op, |_| Err(StopReason::GivenUp));
+                let _ = self.with_object(&op, |_| Err(StopReason::GivenUp));
             }
             return Ok(());
         }
@@ -214,7 +214,7 @@ impl<T: Object> Delayed<T> {
                 if self.events.len() <= WAITING_MAX {
                     break;
                 }
-                self.stop_waiting(index);
+                self.mark_indeterminate(index);
             }
             self.events.pop_front();
             let violation = self.check(index, moment);
@@ -227,7 +227,7 @@ impl<T: Object> Delayed<T> {
     }
 
     /// Counts an open operation as indeterminate.
-    fn stop_waiting(&mut self, index: usize) {
+    fn mark_indeterminate(&mut self, index: usize) {
         let pending = &mut self.pending[index];
         pending.is_open = false;
         self.late.insert(self.first + index as u64, pending.operation.clone());
@@ -248,7 +248,7 @@ impl<T: Object> Delayed<T> {
         let op = pending.op.clone();
         if moment == Moment::End {
             pending.will_end = false;
-            let reason = self.on(&op, |object| object.end(call)).err()?;
+            let reason = self.with_object(&op, |object| object.end(call)).err()?;
             let operation = &self.pending[index].operation;
             return Some(Violation {
                 seq: operation.completed.unwrap_or(operation.invoked),
@@ -284,35 +284,35 @@ impl<T: Object> Delayed<T> {
         };
         // The beginning of an operation never causes a violation.
         let _ = match happens {
-            true => self.on(&op, begin(entry)),
-            false => self.on(&op, |_| Ok(())),
+            true => self.with_object(&op, begin(entry)),
+            false => self.with_object(&op, |_| Ok(())),
         };
         if let Some(op) = follows {
-            let _ = self.on(&op, begin(Entry::indeterminate(0, op.clone(), call)));
+            let _ = self.with_object(&op, begin(Entry::indeterminate(0, op.clone(), call)));
         }
         None
     }
 
     /// Runs `act` on the object that `op` concerns, unless it is over. An error is the reason for a violation.
-    fn on(&mut self, op: &Op, act: impl FnOnce(&mut T) -> Result<(), StopReason>) -> Result<(), Reason> {
+    fn with_object(&mut self, op: &Op, act: impl FnOnce(&mut T) -> Result<(), StopReason>) -> Result<(), Reason> {
         let key = Erased::partition(op).unwrap_or_default();
         if !self.objects.contains_key(key) {
             self.followed.keys += 1;
-            self.sweep(op);
+            self.evict_initial_objects(op);
             if self.objects.len() >= OBJECTS_MAX {
                 self.followed.given_up += 1;
                 return Ok(());
             }
-            self.objects.insert(key.into(), Slot::Resting(T::fresh(op)));
+            self.objects.insert(key.into(), ObjectSlot::Resting(T::fresh(op)));
         }
         let slot = self.objects.get_mut(key).expect("it was just put there");
-        let mut object = match std::mem::replace(slot, Slot::Over) {
-            Slot::Resting(rest) => Box::new(T::resume(rest)),
-            Slot::Followed(object) => {
+        let mut object = match std::mem::replace(slot, ObjectSlot::Over) {
+            ObjectSlot::Resting(rest) => Box::new(T::resume(rest)),
+            ObjectSlot::Followed(object) => {
                 self.followed.remembered -= object.remembered();
                 object
             }
-            Slot::Over => return Ok(()),
+            ObjectSlot::Over => return Ok(()),
         };
         match act(&mut object) {
             Ok(()) => {}
@@ -323,33 +323,33 @@ impl<T: Object> Delayed<T> {
             }
         }
         *slot = match object.rest() {
-            Some(rest) => Slot::Resting(rest),
+            Some(rest) => ObjectSlot::Resting(rest),
             None => {
                 self.followed.remembered += object.remembered();
-                Slot::Followed(object)
+                ObjectSlot::Followed(object)
             }
         };
         Ok(())
     }
 
     /// Drops objects in their initial state, if there are many. `op` concerns one of the objects.
-    fn sweep(&mut self, op: &Op) {
+    fn evict_initial_objects(&mut self, op: &Op) {
         if self.objects.len() < self.sweep_at {
             return;
         }
         let fresh = T::fresh(op);
         self.objects
-            .retain(|_, slot| !matches!(slot, Slot::Resting(rest) if *rest == fresh));
+            .retain(|_, slot| !matches!(slot, ObjectSlot::Resting(rest) if *rest == fresh));
         self.sweep_at = SWEEP_AT_MIN.max(2 * self.objects.len());
     }
 }
 
 impl<T: Object> Follow for Delayed<T> {
     fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
-        in_order(&mut self.previous, event.seq())?;
+        ensure_increasing_seq(&mut self.previous, event.seq())?;
         match &event {
-            EventView::Invoke(invocation) => self.invoked(invocation)?,
-            EventView::End(completion) => self.completed(completion)?,
+            EventView::Invoke(invocation) => self.on_invocation(invocation)?,
+            EventView::End(completion) => self.on_completion(completion)?,
             EventView::Other(_) => {}
         }
         let violation = self.catch_up();
@@ -361,7 +361,7 @@ impl<T: Object> Follow for Delayed<T> {
     fn finish(&mut self) -> Vec<Violation> {
         for index in 0..self.pending.len() {
             if self.pending[index].is_open {
-                self.stop_waiting(index);
+                self.mark_indeterminate(index);
             }
         }
         std::iter::from_fn(|| self.catch_up()).collect()

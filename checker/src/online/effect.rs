@@ -76,7 +76,7 @@ impl Effect {
 
 /// Returns the value that a request may set, and before it the expected value, if there is one.
 #[inline]
-pub fn may_make(request: Request<ValueId>) -> Option<(Option<ValueId>, ValueId)> {
+pub fn possible_write(request: Request<ValueId>) -> Option<(Option<ValueId>, ValueId)> {
     match request {
         Request::Read => None,
         Request::Write(value) => Some((None, value)),

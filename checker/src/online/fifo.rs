@@ -37,7 +37,7 @@ pub struct Fifo {
     /// True if there was ever a choice between equal values.
     repeats: bool,
     /// Open dequeues that found the queue empty although it was not.
-    empty: Vec<Empty>,
+    empty: Vec<EmptyDequeue>,
     /// Number of indeterminate dequeues that may remove a value.
     takers: usize,
     /// The position of the last event.
@@ -45,7 +45,7 @@ pub struct Fifo {
 }
 
 #[derive(Clone, Debug)]
-struct Waiting {
+struct QueuedValue {
     value: Value,
     /// `u64::MAX` for an indeterminate enqueue.
     end: u64,
@@ -54,7 +54,7 @@ struct Waiting {
 /// The values in the queue, each identified by the call of its enqueue. There may be many, so no lookup scans them.
 #[derive(Clone, Debug, Default)]
 struct Backlog {
-    by_call: BTreeMap<u64, Waiting>,
+    by_call: BTreeMap<u64, QueuedValue>,
     /// The end and the call of each enqueue.
     by_end: BTreeSet<(u64, u64)>,
     by_value: BTreeSet<(Value, u64, u64)>,
@@ -64,18 +64,18 @@ impl Backlog {
     fn insert(&mut self, value: Value, call: u64, end: u64) {
         self.by_end.insert((end, call));
         self.by_value.insert((value.clone(), end, call));
-        self.by_call.insert(call, Waiting { value, end });
+        self.by_call.insert(call, QueuedValue { value, end });
     }
 
     fn remove(&mut self, call: u64) {
-        if let Some(Waiting { value, end }) = self.by_call.remove(&call) {
+        if let Some(QueuedValue { value, end }) = self.by_call.remove(&call) {
             self.by_end.remove(&(end, call));
             self.by_value.remove(&(value, end, call));
         }
     }
 
     /// Returns the enqueues of a value, the one that ended first in front.
-    fn equal_to(&self, value: &Value) -> impl Iterator<Item = u64> {
+    fn enqueues_of(&self, value: &Value) -> impl Iterator<Item = u64> {
         let from_value = self.by_value.range((value.clone(), 0, 0)..);
         from_value
             .take_while(move |(other, ..)| other == value)
@@ -89,7 +89,7 @@ impl Backlog {
 }
 
 #[derive(Clone, Debug)]
-struct Empty {
+struct EmptyDequeue {
     call: u64,
     /// The number of values and of indeterminate dequeues when the queue held only values that had gone in before its
     /// call.
@@ -100,8 +100,10 @@ struct Empty {
 
 impl Fifo {
     /// Removes all values that may come out.
-    fn settle(&mut self) {
-        while let Some((out, call)) = (0..self.outs.len()).find_map(|out| Some((out, self.free(&self.outs[out].1)?))) {
+    fn dequeue_ready_values(&mut self) {
+        while let Some((out, call)) =
+            (0..self.outs.len()).find_map(|out| Some((out, self.removable_enqueue(&self.outs[out].1)?)))
+        {
             self.values.remove(call);
             self.got.push(self.outs.remove(out));
         }
@@ -117,8 +119,8 @@ impl Fifo {
     }
 
     /// Returns the enqueue of a value that may come out; of equal ones, the one that went in first.
-    fn free(&self, value: &Value) -> Option<u64> {
-        let first = self.values.equal_to(value).next();
+    fn removable_enqueue(&self, value: &Value) -> Option<u64> {
+        let first = self.values.enqueues_of(value).next();
         first.filter(|call| self.values.ended_before(*call).next().is_none())
     }
 
@@ -127,7 +129,7 @@ impl Fifo {
         let got = |call: &u64| self.outs.iter().any(|(_, out)| *out == self.values.by_call[call].value);
         let taken: Vec<u64> = calls.iter().copied().filter(|call| !got(call)).collect();
         if taken.len() > self.takers {
-            return Err(self.stop());
+            return Err(self.stop_reason());
         }
         self.takers -= taken.len();
         for call in taken {
@@ -136,12 +138,12 @@ impl Fifo {
         for empty in &mut self.empty {
             empty.may_hold = true;
         }
-        self.settle();
+        self.dequeue_ready_values();
         Ok(())
     }
 
     /// Returns the result for an event that has no explanation.
-    fn stop(&self) -> StopReason {
+    fn stop_reason(&self) -> StopReason {
         match self.repeats {
             true => StopReason::GivenUp,
             false => StopReason::Violated(Reason::NoOrder),
@@ -149,8 +151,8 @@ impl Fifo {
     }
 
     /// Makes a value come out for the dequeue that was called at `call` and is ending.
-    fn force_out(&mut self, call: u64, value: &Value) -> Result<(), StopReason> {
-        let equal: Vec<u64> = self.values.equal_to(value).take(2).collect();
+    fn force_dequeue(&mut self, call: u64, value: &Value) -> Result<(), StopReason> {
+        let equal: Vec<u64> = self.values.enqueues_of(value).take(2).collect();
         match equal[..] {
             [] => {}
             [enqueue] => self.take(&self.values.ended_before(enqueue).collect::<Vec<_>>())?,
@@ -160,18 +162,22 @@ impl Fifo {
             return Ok(());
         }
         // The value came out for another dequeue, which may still get an equal value that goes in later.
-        let other = self.got.iter().position(|(_, got)| got == value).ok_or(self.stop())?;
+        let other = self
+            .got
+            .iter()
+            .position(|(_, got)| got == value)
+            .ok_or(self.stop_reason())?;
         self.twice.push(value.clone());
         self.outs.push(self.got.remove(other));
         Ok(())
     }
 
     /// Makes the queue empty for a dequeue that found it empty and is ending.
-    fn force_empty(&mut self, empty: &Empty) -> Result<(), StopReason> {
+    fn force_empty(&mut self, empty: &EmptyDequeue) -> Result<(), StopReason> {
         let left: Vec<u64> = self.values.ended_before(empty.call).collect();
         match empty.nearly {
             _ if empty.may_hold => Err(StopReason::GivenUp),
-            _ if self.takers == 0 => Err(self.stop()),
+            _ if self.takers == 0 => Err(self.stop_reason()),
             Some((count, takers)) if count == left.len() && count <= takers => self.take(&left),
             _ => Err(StopReason::GivenUp),
         }
@@ -192,19 +198,19 @@ impl Object for Fifo {
         self.now = call;
         match Erased::passage(&entry.op, entry.ret.as_ref()).ok_or(StopReason::GivenUp)? {
             Passage::In(value) => {
-                self.repeats |= self.values.equal_to(&value).next().is_some();
+                self.repeats |= self.values.enqueues_of(&value).next().is_some();
                 self.repeats |= self.got.iter().any(|(_, other)| *other == value) || self.twice.contains(&value);
                 self.values.insert(value, call, entry.end.unwrap_or(u64::MAX));
             }
             Passage::Out(Some(value)) => self.outs.push((call, value)),
-            Passage::Out(None) => self.empty.push(Empty {
+            Passage::Out(None) => self.empty.push(EmptyDequeue {
                 call,
                 nearly: None,
                 may_hold: false,
             }),
             Passage::OutUnseen => self.takers += 1,
         }
-        self.settle();
+        self.dequeue_ready_values();
         Ok(())
     }
 
@@ -212,7 +218,7 @@ impl Object for Fifo {
         if let Some(ended) = self.values.by_call.get(&call) {
             self.now = ended.end;
         } else if let Some((_, value)) = self.outs.iter().find(|(other, _)| *other == call) {
-            self.force_out(call, &value.clone())?;
+            self.force_dequeue(call, &value.clone())?;
         } else if let Some(index) = self.empty.iter().position(|empty| empty.call == call) {
             let empty = self.empty.remove(index);
             self.force_empty(&empty)?;

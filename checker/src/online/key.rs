@@ -22,7 +22,7 @@ use std::collections::hash_map::Entry;
 use super::Reason;
 use super::blocks::Blocks;
 use super::value_id::ValueId;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 
 /// The reason why a key is no longer followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl WrittenValue {
 /// Stands for no end.
 const NEVER: u64 = u64::MAX;
 
-type Values = QuickMap<ValueId, RequestedValue>;
+type Values = FastHashMap<ValueId, RequestedValue>;
 
 /// A key that is followed. Moments are positions in the run's order plus one, so that 0 is before all of them.
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ impl Default for Key {
         };
         Self {
             values: std::iter::once((ValueId::NULL, initial)).collect(),
-            indeterminate: QuickMap::default(),
+            indeterminate: FastHashMap::default(),
             blocks,
             sweep_at: SWEEP_AT_MIN,
             chain: Vec::new(),
@@ -117,7 +117,7 @@ impl Key {
     }
 
     /// Handles a call that may set `to`, whatever the value is, or if it is `from`.
-    pub fn requested(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), StopReason> {
+    pub fn on_write_invoked(&mut self, call: u64, from: Option<ValueId>, to: ValueId) -> Result<(), StopReason> {
         if self.indeterminate.contains_key(&to) {
             return Err(StopReason::GivenUp);
         }
@@ -131,7 +131,7 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call` and did not set `to`.
-    pub fn withdrawn(&mut self, call: u64, to: ValueId) -> Result<(), StopReason> {
+    pub fn on_write_failed(&mut self, call: u64, to: ValueId) -> Result<(), StopReason> {
         match self.values.entry(to) {
             Entry::Occupied(requested) if requested.get().call == call && requested.get().made.is_none() => {
                 requested.remove();
@@ -168,7 +168,7 @@ impl Key {
                 let block = made.block;
                 let from = *from;
                 if !std::mem::replace(&mut made.has_ended, true) {
-                    self.limit(from, now);
+                    self.set_limit(from, now);
                 }
                 (block, call)
             }
@@ -182,7 +182,7 @@ impl Key {
                 *made = Some(WrittenValue::new(block, true));
                 return Ok(());
             }
-            _ => self.make(call, now, value)?,
+            _ => self.apply_write_chain(call, now, value)?,
         };
         if self.blocks.join(block, last_call) {
             return Err(StopReason::Violated(Reason::Overlap));
@@ -192,7 +192,7 @@ impl Key {
 
     /// Makes `value`, which is seen for the first time, take effect, together with all values that it was made from.
     /// Returns its block, and the last call that joins the block with it.
-    fn make(&mut self, call: u64, now: u64, value: ValueId) -> Result<(u64, u64), StopReason> {
+    fn apply_write_chain(&mut self, call: u64, now: u64, value: ValueId) -> Result<(u64, u64), StopReason> {
         let mut last_call = call;
         let mut next = value;
         // The values that take effect with it, the last one first.
@@ -224,12 +224,12 @@ impl Key {
                 requested.made = Some(WrittenValue::new(block, index == 0));
             }
         }
-        self.limit(self.chain[0].1, now);
+        self.set_limit(self.chain[0].1, now);
         Ok((block, last_call))
     }
 
     /// Sets the limit of `value` and of those that it was made from: a later value has its first end now.
-    fn limit(&mut self, mut value: Option<ValueId>, now: u64) {
+    fn set_limit(&mut self, mut value: Option<ValueId>, now: u64) {
         while let Some(requested) = value.and_then(|value| self.values.get_mut(&value))
             && let Some(made) = &mut requested.made
             // Ends come in order, so the first limit is the lowest.
@@ -244,12 +244,12 @@ impl Key {
     #[inline]
     pub fn sweep(&mut self, watermark: u64) {
         if self.values.len() >= self.sweep_at {
-            self.forget(watermark);
+            self.forget_before(watermark);
         }
     }
 
-    fn forget(&mut self, watermark: u64) {
-        let dead = self.blocks.dead(watermark);
+    fn forget_before(&mut self, watermark: u64) {
+        let dead = self.blocks.closed_blocks(watermark);
         self.values.retain(|_, requested| {
             let made = requested.made.as_ref();
             made.is_none_or(|made| made.limit >= watermark && !self.blocks.is_dead(made.block, &dead))

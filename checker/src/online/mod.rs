@@ -83,27 +83,27 @@ pub trait Follow: Send {
 }
 
 /// Returns the online checker for any specification.
-pub(crate) fn searched<S: Recorded>() -> Box<dyn Follow> {
+pub(crate) fn generic_checker<S: Recorded>() -> Box<dyn Follow> {
     Box::new(Delayed::<Configurations>::new(reader::<S>()))
 }
 
 /// Returns the online checker for registers.
-pub(crate) fn zones<S: Words + 'static>() -> Box<dyn Follow> {
+pub(crate) fn register_checker<S: Words + 'static>() -> Box<dyn Follow> {
     Box::new(Zones::<S>::default())
 }
 
 /// Returns the online checker for first-in, first-out queues.
-pub(crate) fn fifo() -> Box<dyn Follow> {
+pub(crate) fn fifo_checker() -> Box<dyn Follow> {
     Box::new(Delayed::<Fifo>::new(reader::<FifoQueue>()))
 }
 
 /// Returns the online checker for grow-only sets.
-pub(crate) fn set() -> Box<dyn Follow> {
+pub(crate) fn set_checker() -> Box<dyn Follow> {
     Box::new(Delayed::<GrowOnlySet>::new(reader::<Set>()))
 }
 
 /// Records the number of the next event, which must be greater than the previous one.
-fn in_order(previous: &mut Option<Seq>, seq: Seq) -> Result<(), CheckError> {
+fn ensure_increasing_seq(previous: &mut Option<Seq>, seq: Seq) -> Result<(), CheckError> {
     if let Some(previous) = previous.filter(|previous| *previous >= seq) {
         return Err(PairError::OutOfOrder { seq, previous }.into());
     }

@@ -21,10 +21,10 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Revision;
 
-use super::effect::{Effect, may_make};
+use super::effect::{Effect, possible_write};
 use super::key::StopReason;
 use super::value_id::ValueId;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 use crate::spec::words::Request;
 
 /// A key that is followed by revisions. Moments are positions in the run's order.
@@ -37,7 +37,7 @@ pub struct Order {
     /// Operations that ended and are not final.
     waiting: BTreeMap<Position, Effect>,
     /// Indeterminate operations whose effect was not seen, by the value that they set.
-    indeterminate: QuickMap<ValueId, Vec<OpenOperation>>,
+    indeterminate: FastHashMap<ValueId, Vec<OpenOperation>>,
     /// Number of operations in `indeterminate`.
     indeterminate_count: usize,
     /// The highest revision in any response.
@@ -72,7 +72,7 @@ impl Default for Order {
             held: ValueId::NULL,
             open: Vec::new(),
             waiting: BTreeMap::new(),
-            indeterminate: QuickMap::default(),
+            indeterminate: FastHashMap::default(),
             indeterminate_count: 0,
             seen: 0,
         }
@@ -96,8 +96,8 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
-    pub fn answered(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), StopReason> {
-        let OpenOperation { bound, .. } = self.over(call);
+    pub fn on_response(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), StopReason> {
+        let OpenOperation { bound, .. } = self.close_operation(call);
         let revision = revision.ok_or(StopReason::GivenUp)?.0;
         let is_read = effect.is_read();
         let is_behind = if is_read { revision >= bound } else { revision > bound };
@@ -105,7 +105,7 @@ impl Order {
             return Err(StopReason::GivenUp);
         }
         self.seen = self.seen.max(revision);
-        if self.waiting.is_empty() && revision <= self.final_up_to() {
+        if self.waiting.is_empty() && revision <= self.finalized_revision() {
             return self.replay(revision, effect);
         }
         let position = Position {
@@ -114,24 +114,24 @@ impl Order {
             call,
         };
         self.waiting.insert(position, effect);
-        self.settle(self.final_up_to())
+        self.replay_up_to(self.finalized_revision())
     }
 
     /// Handles the end of the operation that was called at `call` and failed.
     pub fn failed(&mut self, call: u64) -> Result<(), StopReason> {
-        self.over(call);
-        self.settle(self.final_up_to())
+        self.close_operation(call);
+        self.replay_up_to(self.finalized_revision())
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
     pub fn ended_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
-        let open = self.over(call);
+        let open = self.close_operation(call);
         self.add_indeterminate(open);
-        self.settle(self.final_up_to())
+        self.replay_up_to(self.finalized_revision())
     }
 
     /// Returns whether the order explains everything if the history ends here.
-    pub fn would_hold(&self) -> bool {
+    pub fn is_valid_if_history_ends(&self) -> bool {
         if self.waiting.is_empty() {
             return true;
         }
@@ -139,30 +139,30 @@ impl Order {
         for open in std::mem::take(&mut last.open) {
             last.add_indeterminate(open);
         }
-        last.settle(i64::MAX).is_ok()
+        last.replay_up_to(i64::MAX).is_ok()
     }
 
     /// Removes an operation from the open ones.
-    fn over(&mut self, call: u64) -> OpenOperation {
+    fn close_operation(&mut self, call: u64) -> OpenOperation {
         let index = self.open.iter().position(|open| open.call == call);
         self.open.remove(index.expect("what ends was called"))
     }
 
     /// Returns the revision up to which no operation can be inserted any more.
-    fn final_up_to(&self) -> i64 {
+    fn finalized_revision(&self) -> i64 {
         // Bounds only increase, so the oldest call has the lowest.
         self.open.first().map_or(self.seen, |oldest| oldest.bound)
     }
 
     fn add_indeterminate(&mut self, open: OpenOperation) {
-        if let Some((_, made)) = may_make(open.request) {
+        if let Some((_, made)) = possible_write(open.request) {
             self.indeterminate.entry(made).or_default().push(open);
             self.indeterminate_count += 1;
         }
     }
 
     /// Replays the waiting operations up to `revision`.
-    fn settle(&mut self, revision: i64) -> Result<(), StopReason> {
+    fn replay_up_to(&mut self, revision: i64) -> Result<(), StopReason> {
         while let Some(first) = self.waiting.first_entry() {
             if first.key().revision > revision {
                 break;
@@ -180,23 +180,23 @@ impl Order {
         }
         let held = match effect.observed() {
             Some(value) => {
-                self.make(value, revision)?;
+                self.linearize_writers_of(value, revision)?;
                 value
             }
-            None => self.guess(effect, revision)?,
+            None => self.linearize_enabling_write(effect, revision)?,
         };
         self.held = effect.after(held).ok_or(StopReason::GivenUp)?;
         Ok(())
     }
 
     /// Linearizes indeterminate operations that make `value`, before `revision`.
-    fn make(&mut self, value: ValueId, revision: i64) -> Result<(), StopReason> {
+    fn linearize_writers_of(&mut self, value: ValueId, revision: i64) -> Result<(), StopReason> {
         let mut wanted = value;
         loop {
             let indeterminate = self.indeterminate.get_mut(&wanted).ok_or(StopReason::GivenUp)?;
             let fitting = (0..indeterminate.len()).filter(|&index| indeterminate[index].bound < revision);
             // Prefer an operation without an expected value, then one that expects the current value.
-            let index = fitting.min_by_key(|&index| match may_make(indeterminate[index].request) {
+            let index = fitting.min_by_key(|&index| match possible_write(indeterminate[index].request) {
                 Some((Some(from), _)) => (1 + u8::from(from != self.held), indeterminate[index].call),
                 _ => (0, indeterminate[index].call),
             });
@@ -205,7 +205,7 @@ impl Order {
                 self.indeterminate.remove(&wanted);
             }
             self.indeterminate_count -= 1;
-            match may_make(open.request) {
+            match possible_write(open.request) {
                 Some((Some(from), _)) if from != self.held => wanted = from,
                 _ => return Ok(()),
             }
@@ -214,8 +214,8 @@ impl Order {
 
     /// Linearizes the oldest indeterminate operation that makes `effect` possible, before `revision`. Returns the value
     /// that it sets.
-    fn guess(&mut self, effect: Effect, revision: i64) -> Result<ValueId, StopReason> {
-        let after = |open: &OpenOperation| match may_make(open.request)? {
+    fn linearize_enabling_write(&mut self, effect: Effect, revision: i64) -> Result<ValueId, StopReason> {
+        let after = |open: &OpenOperation| match possible_write(open.request)? {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
         };
@@ -224,7 +224,7 @@ impl Order {
             open.bound < revision && is_possible
         });
         let OpenOperation { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(StopReason::GivenUp)?;
-        let (_, made) = may_make(request).ok_or(StopReason::GivenUp)?;
+        let (_, made) = possible_write(request).ok_or(StopReason::GivenUp)?;
         self.indeterminate.retain(|_, indeterminate| {
             indeterminate.retain(|open| open.call != call);
             !indeterminate.is_empty()

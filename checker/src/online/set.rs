@@ -30,7 +30,7 @@ pub struct GrowOnlySet {
 
 impl GrowOnlySet {
     /// Adds the elements of a read to the set.
-    fn show(&mut self, seen: &BTreeSet<Value>) -> Result<(), StopReason> {
+    fn add_observed_elements(&mut self, seen: &BTreeSet<Value>) -> Result<(), StopReason> {
         let new: Vec<&Value> = seen.iter().filter(|element| !self.held.contains(*element)).collect();
         let is_all = self.held.len() + new.len() == seen.len();
         if !is_all || new.iter().any(|element| !self.requested.contains(*element)) {
@@ -43,9 +43,9 @@ impl GrowOnlySet {
     }
 
     /// Linearizes the open reads that are due.
-    fn show_those(&mut self, is_due: impl Fn(&BTreeSet<Value>) -> bool) -> Result<(), StopReason> {
+    fn linearize_due_reads(&mut self, is_due: impl Fn(&BTreeSet<Value>) -> bool) -> Result<(), StopReason> {
         let due: Vec<_> = self.reads.extract_if(.., |(_, seen)| is_due(seen)).collect();
-        due.iter().try_for_each(|(_, seen)| self.show(seen))
+        due.iter().try_for_each(|(_, seen)| self.add_observed_elements(seen))
     }
 }
 
@@ -82,13 +82,13 @@ impl Object for GrowOnlySet {
         if let Some(index) = self.adds.iter().position(|(other, _)| *other == call) {
             let (_, element) = self.adds.swap_remove(index);
             if !self.held.contains(&element) {
-                self.show_those(|seen| !seen.contains(&element))?;
+                self.linearize_due_reads(|seen| !seen.contains(&element))?;
                 self.requested.remove(&element);
                 self.held.insert(element);
             }
         } else if let Some((_, seen)) = self.reads.iter().find(|(other, _)| *other == call) {
             let seen = Arc::clone(seen);
-            self.show_those(|other| other.len() < seen.len() || *other == *seen)?;
+            self.linearize_due_reads(|other| other.len() < seen.len() || *other == *seen)?;
         }
         Ok(())
     }

@@ -13,24 +13,24 @@ use tribunal_history::{
     Value, ValueView,
 };
 
-use super::effect::{Effect, may_make};
+use super::effect::{Effect, possible_write};
 use super::key::{Key, StopReason};
 use super::order::Order;
 use super::value_id::ValueId;
-use super::{Follow, Followed, Reason, Violation, in_order};
-use crate::linearizability::QuickMap;
+use super::{Follow, Followed, Reason, Violation, ensure_increasing_seq};
+use crate::linearizability::FastHashMap;
 use crate::spec::Fields;
 use crate::spec::words::{Request, Words, Wrong};
 use crate::verdict::CheckError;
 
 /// Follows all keys of a history of the specification `S`.
 pub struct Zones<S> {
-    names: QuickMap<Arc<str>, usize>,
+    names: FastHashMap<Arc<str>, usize>,
     /// The index of the only object, if operations name no key.
     only: Option<usize>,
-    objects: Vec<Object>,
-    open: QuickMap<ProcessId, OpenOperation>,
-    calls: Calls,
+    objects: Vec<TrackedObject>,
+    open: FastHashMap<ProcessId, OpenOperation>,
+    calls: OpenCalls,
     previous: Option<Seq>,
     followed: Followed,
     specification: PhantomData<fn() -> S>,
@@ -39,11 +39,11 @@ pub struct Zones<S> {
 impl<S> Default for Zones<S> {
     fn default() -> Self {
         Self {
-            names: QuickMap::default(),
+            names: FastHashMap::default(),
             only: None,
             objects: Vec::new(),
-            open: QuickMap::default(),
-            calls: Calls::default(),
+            open: FastHashMap::default(),
+            calls: OpenCalls::default(),
             previous: None,
             followed: Followed::default(),
             specification: PhantomData,
@@ -52,7 +52,7 @@ impl<S> Default for Zones<S> {
 }
 
 /// An object, with the ways in which it is still followed.
-struct Object {
+struct TrackedObject {
     name: Option<Arc<str>>,
     /// Follows the object as a register whose values are all different.
     zones: Option<Box<Key>>,
@@ -60,7 +60,7 @@ struct Object {
     order: Option<Box<Order>>,
 }
 
-impl Object {
+impl TrackedObject {
     fn new(name: Option<Arc<str>>) -> Self {
         Self {
             name,
@@ -74,7 +74,7 @@ impl Object {
         zones + self.order.as_ref().map_or(0, |order| order.remembered())
     }
 
-    fn is_followed(&self) -> bool {
+    fn is_tracked(&self) -> bool {
         self.zones.is_some() || self.order.is_some()
     }
 }
@@ -92,14 +92,14 @@ struct OpenOperation {
 
 /// The open calls, to find the oldest.
 #[derive(Default)]
-struct Calls {
+struct OpenCalls {
     /// The moments of all calls from the oldest open one on; 0 for those that have ended.
     moments: VecDeque<u64>,
     /// The number of the first call in `moments`.
     first: u64,
 }
 
-impl Calls {
+impl OpenCalls {
     #[inline]
     fn begin(&mut self, moment: u64) -> u64 {
         self.moments.push_back(moment);
@@ -121,7 +121,7 @@ impl Calls {
 }
 
 /// Converts a position in the run's order to a moment, so that 0 is before all of them.
-fn moment(seq: Seq) -> u64 {
+fn seq_to_moment(seq: Seq) -> u64 {
     seq.0.saturating_add(1)
 }
 
@@ -140,7 +140,7 @@ impl<S: Words> Zones<S> {
                 }
                 None => self.only = Some(index),
             }
-            self.objects.push(Object::new(name));
+            self.objects.push(TrackedObject::new(name));
             self.followed.keys += 1;
             self.followed.remembered += 1;
             index
@@ -155,28 +155,35 @@ impl<S: Words> Zones<S> {
             Err(wrong) => {
                 let function = invocation.function;
                 let input = invocation.input.to_value();
-                return Err(mistake::<S>(wrong, &[invocation_at(seq, process, function, input)]));
+                return Err(malformed_operation_error::<S>(
+                    wrong,
+                    &[invocation_at(seq, process, function, input)],
+                ));
             }
         };
         let index = self.object(key);
         let object = &mut self.objects[index];
         if let Some(order) = &mut object.order {
-            order.called(moment(seq), request);
+            order.called(seq_to_moment(seq), request);
         }
-        if let (Some(zones), Some((from, to))) = (&mut object.zones, may_make(request)) {
-            match zones.requested(moment(seq), from, to) {
+        if let (Some(zones), Some((from, to))) = (&mut object.zones, possible_write(request)) {
+            match zones.on_write_invoked(seq_to_moment(seq), from, to) {
                 Ok(()) => self.followed.remembered += 1,
-                Err(_) => self.leave_zones(index),
+                Err(_) => self.disable_zone_check(index),
             }
         }
         let has_value = |id: ValueId| id.to_value().is_some();
-        let has_values = may_make(request).is_none_or(|(from, to)| has_value(to) && from.is_none_or(has_value));
+        let has_values = possible_write(request).is_none_or(|(from, to)| has_value(to) && from.is_none_or(has_value));
         let open = OpenOperation {
             seq,
             object: index,
-            number: self.calls.begin(moment(seq)),
+            number: self.calls.begin(seq_to_moment(seq)),
             request,
-            words: if has_values { None } else { values::<S>(invocation) },
+            words: if has_values {
+                None
+            } else {
+                request_with_values::<S>(invocation)
+            },
         };
         match self.open.insert(process, open) {
             None => Ok(()),
@@ -193,13 +200,15 @@ impl<S: Words> Zones<S> {
         let end = match completion.ending {
             // Parsed even if the object is not followed, since a malformed operation is an error anyway.
             Ending::Ok => match S::told(&open.request, completion.output) {
-                Ok(response) => End::Ok(Effect::of(open.request, response.map(ValueId::of)), completion.revision),
-                Err(wrong) => return Err(mistake::<S>(wrong, &self.events(open, completion))),
+                Ok(response) => {
+                    OperationEnd::Ok(Effect::of(open.request, response.map(ValueId::of)), completion.revision)
+                }
+                Err(wrong) => return Err(malformed_operation_error::<S>(wrong, &self.events(open, completion))),
             },
-            Ending::Fail => End::Fail,
-            Ending::Info => End::Info,
+            Ending::Fail => OperationEnd::Fail,
+            Ending::Info => OperationEnd::Info,
         };
-        let Err(reason) = self.check(&open, end, moment(seq)) else {
+        let Err(reason) = self.check(&open, end, seq_to_moment(seq)) else {
             return Ok(None);
         };
         let key = self.objects[open.object].name.as_deref().map(str::to_owned);
@@ -234,21 +243,21 @@ impl<S: Words> Zones<S> {
     }
 
     /// Checks the end of an operation.
-    fn check(&mut self, open: &OpenOperation, end: End, now: u64) -> Result<(), Reason> {
-        if let End::Ok(effect, _) = end {
+    fn check(&mut self, open: &OpenOperation, end: OperationEnd, now: u64) -> Result<(), Reason> {
+        if let OperationEnd::Ok(effect, _) = end {
             self.followed.reads += u64::from(effect.is_none_or(Effect::observes));
         }
-        let call = moment(open.seq);
+        let call = seq_to_moment(open.seq);
         let watermark = self.calls.watermark(now);
         let object = &mut self.objects[open.object];
-        if !object.is_followed() {
+        if !object.is_tracked() {
             return Ok(());
         }
         let before = object.remembered();
         let by_zones = match &mut object.zones {
-            _ if matches!(end, End::Ok(None, _)) => Err(StopReason::Violated(Reason::Contradiction)),
+            _ if matches!(end, OperationEnd::Ok(None, _)) => Err(StopReason::Violated(Reason::Contradiction)),
             Some(zones) => {
-                let result = zones_end(zones, open.request, end, (call, now));
+                let result = complete_in_zones(zones, open.request, end, (call, now));
                 zones.sweep(watermark);
                 result
             }
@@ -256,10 +265,10 @@ impl<S: Words> Zones<S> {
         };
         let by_order = match (&mut object.order, end) {
             (None, _) => Ok(()),
-            (Some(order), End::Ok(Some(effect), revision)) => order.answered(call, effect, revision),
-            (Some(_), End::Ok(None, _)) => Err(StopReason::GivenUp),
-            (Some(order), End::Fail) => order.failed(call),
-            (Some(order), End::Info) => order.ended_indeterminate(call),
+            (Some(order), OperationEnd::Ok(Some(effect), revision)) => order.on_response(call, effect, revision),
+            (Some(_), OperationEnd::Ok(None, _)) => Err(StopReason::GivenUp),
+            (Some(order), OperationEnd::Fail) => order.failed(call),
+            (Some(order), OperationEnd::Info) => order.ended_indeterminate(call),
         };
         let after = object.remembered();
         self.followed.remembered = self.followed.remembered + after - before;
@@ -271,37 +280,37 @@ impl<S: Words> Zones<S> {
                 object.order = None;
                 return Err(reason);
             }
-            Err(StopReason::GivenUp) => self.leave_zones(open.object),
+            Err(StopReason::GivenUp) => self.disable_zone_check(open.object),
             Ok(()) => {}
         }
         if by_order.is_err() {
-            self.leave_order(open.object);
+            self.disable_revision_check(open.object);
         }
         Ok(())
     }
 
     /// Stops following an object by zones.
-    fn leave_zones(&mut self, object: usize) {
+    fn disable_zone_check(&mut self, object: usize) {
         let object = &mut self.objects[object];
         if let Some(zones) = object.zones.take() {
             self.followed.remembered -= zones.remembered();
-            self.followed.given_up += usize::from(!object.is_followed());
+            self.followed.given_up += usize::from(!object.is_tracked());
         }
     }
 
     /// Stops following an object by revisions.
-    fn leave_order(&mut self, object: usize) {
+    fn disable_revision_check(&mut self, object: usize) {
         let object = &mut self.objects[object];
         if let Some(order) = object.order.take() {
             self.followed.remembered -= order.remembered();
-            self.followed.given_up += usize::from(!object.is_followed());
+            self.followed.given_up += usize::from(!object.is_tracked());
         }
     }
 }
 
 /// The end of an operation.
 #[derive(Clone, Copy)]
-enum End {
+enum OperationEnd {
     /// The operation succeeded, with its effect (none if no register can respond like this) and the revision in the
     /// response.
     Ok(Option<Effect>, Option<Revision>),
@@ -310,32 +319,37 @@ enum End {
 }
 
 /// Passes the end of an operation to the zones of its key. `moments` are those of its call and of its end.
-fn zones_end(zones: &mut Key, request: Request<ValueId>, end: End, moments: (u64, u64)) -> Result<(), StopReason> {
+fn complete_in_zones(
+    zones: &mut Key,
+    request: Request<ValueId>,
+    end: OperationEnd,
+    moments: (u64, u64),
+) -> Result<(), StopReason> {
     let (call, now) = moments;
-    let made = may_make(request).map(|(_, made)| made);
+    let made = possible_write(request).map(|(_, made)| made);
     match (end, made) {
-        (End::Ok(Some(Effect::Writes(value) | Effect::Swaps { to: value, .. }), _), _) => {
+        (OperationEnd::Ok(Some(Effect::Writes(value) | Effect::Swaps { to: value, .. }), _), _) => {
             zones.ended(call, now, value, true)
         }
-        (End::Ok(Some(Effect::Holds(value)), _), _) => {
+        (OperationEnd::Ok(Some(Effect::Holds(value)), _), _) => {
             // If the request could have set a value, it did not.
-            made.map_or(Ok(()), |made| zones.withdrawn(call, made))?;
+            made.map_or(Ok(()), |made| zones.on_write_failed(call, made))?;
             zones.ended(call, now, value, false)
         }
         // The observed value is not known.
-        (End::Ok(..), _) => Err(StopReason::GivenUp),
-        (End::Fail, Some(made)) => zones.withdrawn(call, made),
-        (End::Info, Some(made)) => {
+        (OperationEnd::Ok(..), _) => Err(StopReason::GivenUp),
+        (OperationEnd::Fail, Some(made)) => zones.on_write_failed(call, made),
+        (OperationEnd::Info, Some(made)) => {
             zones.ended_indeterminate(call, made);
             Ok(())
         }
-        (End::Fail | End::Info, None) => Ok(()),
+        (OperationEnd::Fail | OperationEnd::Info, None) => Ok(()),
     }
 }
 
 /// Returns the request with its values.
 #[inline(never)]
-fn values<S: Words>(invocation: &InvocationView<'_>) -> Option<Box<Request<Value>>> {
+fn request_with_values<S: Words>(invocation: &InvocationView<'_>) -> Option<Box<Request<Value>>> {
     let (_, words) = S::asked(invocation.function, invocation.input, ValueView::to_value).ok()?;
     Some(Box::new(words))
 }
@@ -353,7 +367,7 @@ fn invocation_at(seq: Seq, process: ProcessId, function: &str, input: Value) -> 
 }
 
 /// Returns the error for a malformed operation with these events.
-fn mistake<S: Words>(wrong: Wrong, events: &[Event]) -> CheckError {
+fn malformed_operation_error<S: Words>(wrong: Wrong, events: &[Event]) -> CheckError {
     match pair(events) {
         Ok(operations) => Fields::of::<S>(&operations[0]).wrong_words(wrong).into(),
         Err(error) => error.into(),
@@ -362,7 +376,7 @@ fn mistake<S: Words>(wrong: Wrong, events: &[Event]) -> CheckError {
 
 impl<S: Words> Follow for Zones<S> {
     fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
-        in_order(&mut self.previous, event.seq())?;
+        ensure_increasing_seq(&mut self.previous, event.seq())?;
         match &event {
             EventView::Invoke(invocation) => self.begin(invocation).map(|()| None),
             EventView::End(completion) => self.end(completion),
@@ -373,7 +387,12 @@ impl<S: Words> Follow for Zones<S> {
     fn followed(&self) -> Followed {
         let by_order = self.objects.iter().filter(|object| object.zones.is_none());
         // Operations that still wait are checked as if the history ended here.
-        let unsettled = by_order.filter(|object| object.order.as_ref().is_some_and(|order| !order.would_hold()));
+        let unsettled = by_order.filter(|object| {
+            object
+                .order
+                .as_ref()
+                .is_some_and(|order| !order.is_valid_if_history_ends())
+        });
         Followed {
             given_up: self.followed.given_up + unsettled.count(),
             ..self.followed

@@ -11,7 +11,7 @@
 use tribunal_history::evidence::Configuration;
 use tribunal_history::{Evidence, LogIndex};
 
-use super::{Broken, Invariant, Scene, holders_text, holds_durably, voters_text};
+use super::{Broken, Invariant, Scene, format_holders, format_voters, holds_durably};
 
 /// The invariant that an acknowledged write is durable on a quorum.
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl Invariant for AcknowledgedOnQuorum {
         let entry = (*index, *term, chain);
         let broken = |why: String| {
             let what = format!("{node} acknowledged operation {operation} (entry {index} of term {term})");
-            Some(Broken::at(*index, chain, what + &why).under(in_force))
+            Some(Broken::at(*index, chain, what + &why).with_configuration(in_force))
         };
         if let Some(other) = committed.term(*index).filter(|other| other != term) {
             return broken(format!(", but the committed entry at that index is from term {other}"));
@@ -80,8 +80,8 @@ impl Invariant for AcknowledgedOnQuorum {
         if is_held && committed.covers(*index) {
             return None;
         }
-        let who = holders_text(in_force, view, holds);
-        let sets = voters_text(view, in_force);
+        let who = format_holders(in_force, view, holds);
+        let sets = format_voters(view, in_force);
         if is_held {
             return broken(" before it was committed".to_owned());
         }

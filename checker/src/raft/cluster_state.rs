@@ -19,7 +19,7 @@ pub fn draw(
         let mut drawn = MemberPicture {
             node: Some(node),
             member: member.member,
-            standing: standing(configuration, member.member),
+            standing: member_status(configuration, member.member),
             is_up: logs.is_up(node),
             term: member.vote.map(|vote| vote.term),
             leads: member.leads,
@@ -72,7 +72,7 @@ pub fn draw(
             members.push(MemberPicture {
                 node: None,
                 member: id,
-                standing: standing(configuration, id),
+                standing: member_status(configuration, id),
                 note: "never reported any state".to_owned(),
                 ..MemberPicture::default()
             });
@@ -86,7 +86,7 @@ pub fn draw(
     }
 }
 
-fn standing(configuration: Option<&Configuration>, member: MemberId) -> Standing {
+fn member_status(configuration: Option<&Configuration>, member: MemberId) -> Standing {
     let Some(configuration) = configuration else {
         return Standing::Unknown;
     };

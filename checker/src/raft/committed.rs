@@ -9,7 +9,7 @@
 
 use tribunal_history::Evidence;
 
-use super::{Broken, Invariant, Scene, holders_text, holds_durably, voters_text};
+use super::{Broken, Invariant, Scene, format_holders, format_voters, holds_durably};
 
 /// The invariant that a committed entry is durable on a quorum.
 #[derive(Default)]
@@ -49,12 +49,12 @@ impl Invariant for CommittedOnQuorum {
         {
             return None;
         }
-        let who = holders_text(own, view, holds);
+        let who = format_holders(own, view, holds);
         let node = scene.moment.node;
-        let voters = voters_text(view, own);
+        let voters = format_voters(view, own);
         let sentence = format!(
             "{node} committed entry {index} of term {term} before it was durable on a majority of {voters} ({who})"
         );
-        Some(Broken::at(index, chain, sentence).under(own))
+        Some(Broken::at(index, chain, sentence).with_configuration(own))
     }
 }

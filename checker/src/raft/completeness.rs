@@ -42,7 +42,7 @@ impl Invariant for LeaderHasAll {
                     return None;
                 }
                 *checked += 1;
-                lacks(scene.moment.node, member, term, (index, of_term, chain))
+                missing_entry_violation(scene.moment.node, member, term, (index, of_term, chain))
             }
             Evidence::Commit { index, term, chain } if !view.committed().covers(index) => {
                 let by = view.node(scene.moment.node)?.leads?;
@@ -53,14 +53,19 @@ impl Invariant for LeaderHasAll {
                 });
                 *checked += 1;
                 let (node, member) = later?;
-                lacks(node, member, member.leads?, (index, term, chain))
+                missing_entry_violation(node, member, member.leads?, (index, term, chain))
             }
             _ => None,
         }
     }
 }
 
-fn lacks(node: NodeId, member: &Member, leads: Term, entry: (LogIndex, Term, Option<Chain>)) -> Option<Broken> {
+fn missing_entry_violation(
+    node: NodeId,
+    member: &Member,
+    leads: Term,
+    entry: (LogIndex, Term, Option<Chain>),
+) -> Option<Broken> {
     let (index, term, chain) = entry;
     if member.says_it_holds(index, term, chain) {
         return None;

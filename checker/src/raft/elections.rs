@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use tribunal_history::evidence::Configuration;
 use tribunal_history::{Evidence, MemberId, NodeId, Term};
 
-use super::{Broken, Invariant, Scene, Scope, voters_text};
+use super::{Broken, Invariant, Scene, Scope, format_voters};
 
 /// The invariant that a term has one leader, elected by a majority.
 #[derive(Default)]
@@ -68,10 +68,10 @@ impl Invariant for OneLeader {
         let configuration: &Configuration = scene.view.node(node)?.configuration()?;
         let voted = |member| self.votes.get(&(term, member)) == Some(&leader);
         (!configuration.is_quorum(voted)).then(|| {
-            let voters = voters_text(scene.view, configuration);
+            let voters = format_voters(scene.view, configuration);
             let sentence =
                 format!("{node} became leader of term {term} without durable votes from a majority of {voters}");
-            Broken::new(sentence).under(configuration)
+            Broken::new(sentence).with_configuration(configuration)
         })
     }
 }

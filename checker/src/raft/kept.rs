@@ -27,7 +27,7 @@ impl Invariant for CommittedKept {
 
     fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         match *scene.evidence {
-            Evidence::Truncate { after } => truncated(scene, after, checked),
+            Evidence::Truncate { after } => check_truncation(scene, after, checked),
             Evidence::Purge { upto } => {
                 let member = scene.view.node(scene.moment.node)?;
                 let durable = scene.witness.log(scene.moment.node).map(|log| log.snapshot());
@@ -48,7 +48,7 @@ impl Invariant for CommittedKept {
     }
 }
 
-fn truncated(scene: &Scene<'_>, after: Option<LogIndex>, checked: &mut u64) -> Option<Broken> {
+fn check_truncation(scene: &Scene<'_>, after: Option<LogIndex>, checked: &mut u64) -> Option<Broken> {
     let node = scene.moment.node;
     let member = scene.view.node(node)?;
     *checked += 1;

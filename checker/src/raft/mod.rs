@@ -11,27 +11,27 @@
 //! processes there are files of evidence, each in the order of its node, and only invariants that need no common order
 //! are checked.
 //!
-//! A node whose disk lied or lost bits is believed and not audited ([`Auditor::suspect`]): the faults of a run affect a
-//! minority of disks at most, so a quorum of reliable ones remains. Invariants that fail because a majority of disks is
-//! lost are not violated, and such a run must not be audited.
+//! A node whose disk lied or lost bits is believed and not audited ([`Auditor::suspect`]): the faults of a run
+//! affect a minority of disks at most, so a quorum of reliable ones remains. Invariants that fail because a majority of
+//! disks is lost are not violated, and such a run must not be audited.
 //!
 //! Auditing is deterministic: it depends on nothing but its input, so the same events give the same findings.
 
 mod acknowledged;
 mod applied;
-mod boot;
 mod cluster_state;
 mod committed;
+mod committed_once;
 mod completeness;
-mod confirmed;
+mod current_term_commit;
 mod elections;
-mod failed;
+mod failed_operations;
 mod kept;
-mod matching;
-mod once;
-mod own_term;
+mod log_matching;
 mod proof;
+mod read_confirmation;
 mod reads;
+mod recovery;
 mod view;
 mod votes;
 mod wal;
@@ -110,7 +110,7 @@ impl Broken {
         }
     }
 
-    fn under(mut self, configuration: &Configuration) -> Self {
+    fn with_configuration(mut self, configuration: &Configuration) -> Self {
         self.configuration = Some(configuration.clone());
         self
     }
@@ -226,18 +226,18 @@ impl Auditor {
         let all: Vec<Box<dyn Property>> = vec![
             Box::<CountedInvariant<acknowledged::AcknowledgedOnQuorum>>::default(),
             Box::<CountedInvariant<committed::CommittedOnQuorum>>::default(),
-            Box::<CountedInvariant<own_term::CommitsOwnTerm>>::default(),
+            Box::<CountedInvariant<current_term_commit::CommitsOwnTerm>>::default(),
             Box::<CountedInvariant<elections::OneLeader>>::default(),
             Box::<CountedInvariant<votes::VotesKept>>::default(),
-            Box::<CountedInvariant<matching::LogsMatch>>::default(),
+            Box::<CountedInvariant<log_matching::LogsMatch>>::default(),
             Box::<CountedInvariant<completeness::LeaderHasAll>>::default(),
             Box::<CountedInvariant<kept::CommittedKept>>::default(),
-            Box::<CountedInvariant<boot::BootIsFold>>::default(),
+            Box::<CountedInvariant<recovery::BootIsFold>>::default(),
             Box::<CountedInvariant<applied::AppliedAgree>>::default(),
             Box::<CountedInvariant<reads::ReadIndexFresh>>::default(),
-            Box::<CountedInvariant<confirmed::ReadsConfirmed>>::default(),
-            Box::<CountedInvariant<once::CommittedOnce>>::default(),
-            Box::<CountedInvariant<failed::FailedStaysOut>>::default(),
+            Box::<CountedInvariant<read_confirmation::ReadsConfirmed>>::default(),
+            Box::<CountedInvariant<committed_once::CommittedOnce>>::default(),
+            Box::<CountedInvariant<failed_operations::FailedStaysOut>>::default(),
         ];
         let applicable = all.into_iter().filter(|property| property.applies(scope));
         Self {
@@ -268,12 +268,12 @@ impl Auditor {
                 }
             }
         }
-        self.view.hear(&moment, evidence, logs);
+        self.view.apply_event(&moment, evidence, logs);
     }
 
     /// Marks a node's disk as unreliable from here on; none if it is reliable again because it was replaced.
     pub fn suspect(&mut self, node: NodeId, why: Option<String>) {
-        self.view.suspect(node, why);
+        self.view.set_suspicion(node, why);
     }
 
     /// Processes the completion of an operation that failed without an effect.
@@ -331,14 +331,14 @@ fn finding(property: &dyn Property, broken: Broken, time_ns: u64, view: &View, l
     let in_force = leader.and_then(Member::configuration).cloned();
     let configuration = broken.configuration.or(in_force);
     Finding {
-        context: led_then(view, logs),
+        context: describe_leader(view, logs),
         time_ns,
         picture: Some(cluster_state::draw(view, logs, configuration.as_ref(), broken.entry)),
         ..Finding::new(property.id(), AnomalyClass::BrokenPromise, broken.sentence)
     }
 }
 
-fn led_then(view: &View, logs: &dyn LogReader) -> String {
+fn describe_leader(view: &View, logs: &dyn LogReader) -> String {
     let leaders: Vec<String> = view
         .nodes()
         .filter(|(node, _)| logs.is_up(*node) != Some(false))
@@ -376,13 +376,13 @@ fn holds_durably(
 }
 
 /// Formats a configuration for people.
-fn voters_text(view: &View, configuration: &Configuration) -> String {
+fn format_voters(view: &View, configuration: &Configuration) -> String {
     let names = |set: &Vec<MemberId>| listed(set.iter().map(|member| view.name(*member)).sorted());
     configuration.voters.iter().map(names).join(" and of ")
 }
 
 /// Names the voters that hold an entry, for people.
-fn holders_text(configuration: &Configuration, view: &View, mut holds: impl FnMut(MemberId) -> bool) -> String {
+fn format_holders(configuration: &Configuration, view: &View, mut holds: impl FnMut(MemberId) -> bool) -> String {
     let voters = configuration.voters.iter().flatten().copied().sorted().dedup();
     let holders = voters.filter(|member| holds(*member));
     let names = holders.map(|member| view.name(member)).sorted().collect_vec();

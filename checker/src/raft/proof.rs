@@ -46,7 +46,7 @@ pub struct Proof {
 
 /// Entries that a member reported as durable.
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct DurableRange {
     from: LogIndex,
     to: LogIndex,
     term: Term,
@@ -66,15 +66,15 @@ struct ConfigurationEntry {
 
 /// The entries that a member reported as durable, and its configurations.
 #[derive(Clone, Debug, Default)]
-struct Claims {
+struct ReportedLog {
     node: NodeId,
-    claims: Vec<Claim>,
+    claims: Vec<DurableRange>,
     configured: Vec<ConfigurationEntry>,
     /// The terms in which the member was the leader.
     led: BTreeSet<Term>,
 }
 
-impl Claims {
+impl ReportedLog {
     /// Drops the claims on entries after `last`, and ends the configurations in them.
     fn truncate(&mut self, last: Option<LogIndex>, at: u64) {
         let cut = self.configured.iter_mut().filter(|one| Some(one.index) > last);
@@ -107,8 +107,9 @@ impl Claims {
         self.claims.iter().map(|claim| claim.to).max()
     }
 
-    fn held(&self, index: LogIndex, term: Term, by: u64) -> bool {
-        let covers = |claim: &Claim| claim.term == term && (claim.from..=claim.to).contains(&index) && claim.at <= by;
+    fn was_durable_by(&self, index: LogIndex, term: Term, by: u64) -> bool {
+        let covers =
+            |claim: &DurableRange| claim.term == term && (claim.from..=claim.to).contains(&index) && claim.at <= by;
         self.claims.iter().any(covers)
     }
 }
@@ -125,7 +126,7 @@ struct AcknowledgedWrite {
 /// Proves as many acknowledged writes as possible. The `incarnations` of each node are in order; `disks` has the logs
 /// on the nodes' disks at the end, as far as they can be read.
 pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
-    let mut members: BTreeMap<MemberId, Claims> = BTreeMap::new();
+    let mut members: BTreeMap<MemberId, ReportedLog> = BTreeMap::new();
     let mut writes = Vec::new();
     let mut proof = Proof::default();
     let mut early: BTreeSet<u64> = BTreeSet::new();
@@ -161,7 +162,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     // A configuration is reported before it is durable, so a correct member may lose it.
                     known.truncate(last, *time_ns);
                 }
-                Evidence::Persist { from, to, term, .. } => members.entry(own).or_default().claims.push(Claim {
+                Evidence::Persist { from, to, term, .. } => members.entry(own).or_default().claims.push(DurableRange {
                     from: *from,
                     to: *to,
                     term: *term,
@@ -219,7 +220,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
     for (number, write) in (0..).zip(&writes) {
         let held = |member: MemberId| {
             let known = members.get(&member);
-            known.is_some_and(|known| known.held(write.index, write.term, write.at))
+            known.is_some_and(|known| known.was_durable_by(write.index, write.term, write.at))
         };
         // The voters are in the log before the entry, and so known to its holders. The node that answered may have been
         // behind. The leader counts by its newest configuration, even before it holds the entry itself.
@@ -247,7 +248,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
 /// Returns whether a majority of the readable disks holds an entry, or a snapshot that covers it.
 fn is_on_disks(
     write: &AcknowledgedWrite,
-    members: &BTreeMap<MemberId, Claims>,
+    members: &BTreeMap<MemberId, ReportedLog>,
     disks: &BTreeMap<NodeId, DurableLog>,
 ) -> bool {
     let holds = |log: &DurableLog| {
@@ -279,12 +280,12 @@ mod tests {
 
     impl Incarnations {
         /// Starts with n1 as the leader, and n1, n2 and n3 as voters.
-        fn begun() -> Self {
+        fn with_three_voters() -> Self {
             let mut incarnations = Self(Vec::new());
             for node in 1..=3 {
                 incarnations.boot(node, None);
                 let voters = vec![vec![member(1), member(2), member(3)]];
-                incarnations.say(
+                incarnations.emit(
                     node,
                     0,
                     Evidence::Configured {
@@ -297,7 +298,7 @@ mod tests {
                     },
                 );
             }
-            incarnations.say(
+            incarnations.emit(
                 1,
                 0,
                 Evidence::Vote {
@@ -325,7 +326,7 @@ mod tests {
                 term: Term(1),
                 chain: Chain(0),
             });
-            self.say(
+            self.emit(
                 node,
                 0,
                 Evidence::Boot {
@@ -338,7 +339,7 @@ mod tests {
             );
         }
 
-        fn say(&mut self, node: u16, time_ms: u64, evidence: Evidence) {
+        fn emit(&mut self, node: u16, time_ms: u64, evidence: Evidence) {
             let incarnation = self
                 .0
                 .iter_mut()
@@ -351,7 +352,7 @@ mod tests {
         }
 
         fn persist(&mut self, node: u16, time_ms: u64) {
-            self.say(
+            self.emit(
                 node,
                 time_ms,
                 Evidence::Persist {
@@ -365,7 +366,7 @@ mod tests {
         }
 
         fn commit(&mut self) {
-            self.say(
+            self.emit(
                 1,
                 2,
                 Evidence::Commit {
@@ -377,7 +378,7 @@ mod tests {
         }
 
         fn ack(&mut self, node: u16) {
-            self.say(
+            self.emit(
                 node,
                 3,
                 Evidence::Ack {
@@ -398,9 +399,9 @@ mod tests {
 
     /// Three followers are a majority of five, even if only the leader knows yet that two of them vote.
     #[test]
-    fn the_newest_configuration_of_the_leader_counts_before_it_holds_the_entry() {
+    fn leaders_newest_configuration_applies_before_it_persists_the_entry() {
         for (knows, proved) in [(1, 1), (2, 0)] {
-            let mut incarnations = Incarnations::begun();
+            let mut incarnations = Incarnations::with_three_voters();
             incarnations.boot(4, None);
             incarnations.boot(5, None);
             let configuration = Configuration {
@@ -409,7 +410,7 @@ mod tests {
             };
             let index = LogIndex(2);
             let term = Term(1);
-            incarnations.say(
+            incarnations.emit(
                 knows,
                 1,
                 Evidence::Configured {
@@ -426,8 +427,8 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_that_a_crash_lost_does_not_count() {
-        let mut incarnations = Incarnations::begun();
+    fn ignores_configuration_lost_in_crash() {
+        let mut incarnations = Incarnations::with_three_voters();
         for node in [1, 2] {
             let configuration = Configuration {
                 voters: vec![vec![member(1), member(3)]],
@@ -435,7 +436,7 @@ mod tests {
             };
             let index = LogIndex(1);
             let term = Term(0);
-            incarnations.say(
+            incarnations.emit(
                 node,
                 0,
                 Evidence::Configured {
@@ -454,12 +455,12 @@ mod tests {
 
     /// A member that does not know a new voter yet may answer for a leader that counted it.
     #[test]
-    fn who_votes_is_known_by_those_who_held_the_entry() {
-        let mut incarnations = Incarnations::begun();
+    fn voters_are_taken_from_nodes_that_held_the_entry() {
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.boot(4, None);
         for node in [1, 4] {
             let voters = vec![(1..=4).map(member).collect()];
-            incarnations.say(
+            incarnations.emit(
                 node,
                 0,
                 Evidence::Configured {
@@ -484,7 +485,7 @@ mod tests {
 
     #[test]
     fn a_write_that_a_majority_holds_is_proved() {
-        let mut incarnations = Incarnations::begun();
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(3, 1);
         incarnations.commit();
@@ -495,7 +496,7 @@ mod tests {
 
     #[test]
     fn a_write_that_one_node_holds_is_not_proved() {
-        let mut incarnations = Incarnations::begun();
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.commit();
         incarnations.ack(1);
@@ -510,7 +511,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_answers_before_the_commit_is_reported() {
-        let mut incarnations = Incarnations::begun();
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(2, 1);
         incarnations.ack(1);
@@ -521,8 +522,8 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_may_pass_on_what_the_one_before_committed() {
-        let mut incarnations = Incarnations::begun();
+    fn new_leader_may_acknowledge_previous_leaders_commit() {
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(2, 1);
         incarnations.commit();
@@ -531,14 +532,14 @@ mod tests {
             voted_for: member(2),
             committed: true,
         };
-        incarnations.say(2, 2, vote);
+        incarnations.emit(2, 2, vote);
         incarnations.ack(2);
         assert_eq!(incarnations.proof(), (1, 1, Vec::new()));
     }
 
     #[test]
-    fn what_a_later_life_lacks_was_not_durable() {
-        let mut incarnations = Incarnations::begun();
+    fn entry_missing_after_restart_was_not_durable() {
+        let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(2, 1);
         incarnations.commit();

@@ -18,19 +18,19 @@ use super::{Broken, Invariant, Scene};
 #[derive(Default)]
 pub struct ReadIndexFresh {
     /// The highest index that a client has seen the effect of, with the operation that showed it.
-    floor: Option<(LogIndex, ShownBy)>,
+    floor: Option<(LogIndex, ObservingOperation)>,
     /// The floor at the arrival of each read in progress.
-    begun: BTreeMap<(NodeId, Incarnation, u64), Option<(LogIndex, ShownBy)>>,
+    begun: BTreeMap<(NodeId, Incarnation, u64), Option<(LogIndex, ObservingOperation)>>,
 }
 
 /// The operation that showed an entry, and its node.
 #[derive(Clone, Copy)]
-enum ShownBy {
+enum ObservingOperation {
     Acknowledged(u64, NodeId),
     Read(u64, NodeId),
 }
 
-impl fmt::Display for ShownBy {
+impl fmt::Display for ObservingOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acknowledged(operation, node) => write!(f, "{node} had acknowledged operation {operation}"),
@@ -52,7 +52,7 @@ impl Invariant for ReadIndexFresh {
         let key = |read| (node, scene.moment.incarnation, read);
         match *scene.evidence {
             Evidence::Ack { index, operation, .. } => {
-                self.raise(index, ShownBy::Acknowledged(operation, node));
+                self.raise_minimum_index(index, ObservingOperation::Acknowledged(operation, node));
                 None
             }
             Evidence::Boot { .. } => {
@@ -83,7 +83,7 @@ impl Invariant for ReadIndexFresh {
                     return Some(Broken::at(read_index, None, sentence));
                 }
                 let answer = applied.unwrap_or(read_index);
-                self.raise(answer, ShownBy::Read(operation, node));
+                self.raise_minimum_index(answer, ObservingOperation::Read(operation, node));
                 let (index, why) = floor?;
                 (read_index < index).then(|| {
                     let sentence = format!(
@@ -99,7 +99,7 @@ impl Invariant for ReadIndexFresh {
 }
 
 impl ReadIndexFresh {
-    fn raise(&mut self, index: LogIndex, why: ShownBy) {
+    fn raise_minimum_index(&mut self, index: LogIndex, why: ObservingOperation) {
         if self.floor.is_none_or(|(floor, _)| floor < index) {
             self.floor = Some((index, why));
         }

@@ -39,7 +39,7 @@ pub(super) fn voters(nodes: &[u16]) -> Configuration {
 }
 
 impl Cluster {
-    fn silent(scope: Scope) -> Self {
+    fn without_events(scope: Scope) -> Self {
         Self {
             auditor: Auditor::new(scope),
             incarnations: BTreeMap::new(),
@@ -49,11 +49,11 @@ impl Cluster {
 
     /// Creates a cluster in which all nodes have entry 0, the configuration, and n1 leads term 1 and has committed its
     /// blank entry 1.
-    pub(super) fn founded() -> Self {
-        let mut cluster = Self::silent(Scope::Exact);
+    pub(super) fn bootstrapped() -> Self {
+        let mut cluster = Self::without_events(Scope::Exact);
         for node in 1..=3 {
             cluster.boot(node, None, None);
-            cluster.say(
+            cluster.emit(
                 node,
                 Evidence::Configured {
                     index: LogIndex(0),
@@ -72,15 +72,15 @@ impl Cluster {
             cluster.apply(node, 0, 0, 1, 0);
             cluster.apply(node, 1, 1, 1, 0);
         }
-        cluster.is_healthy();
+        cluster.assert_healthy();
         cluster
     }
 
-    pub(super) fn say(&mut self, node: u16, evidence: Evidence) {
-        self.say_with(node, evidence, &mut NoLogReader);
+    pub(super) fn emit(&mut self, node: u16, evidence: Evidence) {
+        self.emit_with_logs(node, evidence, &mut NoLogReader);
     }
 
-    fn say_with(&mut self, node: u16, evidence: Evidence, logs: &mut dyn LogReader) {
+    fn emit_with_logs(&mut self, node: u16, evidence: Evidence, logs: &mut dyn LogReader) {
         self.time_ns += 1_000;
         let moment = Moment {
             node: NodeId(node),
@@ -97,7 +97,7 @@ impl Cluster {
         } else {
             self.incarnations.insert(node, 0);
         }
-        self.say(
+        self.emit(
             node,
             Evidence::Boot {
                 node: NodeId(node),
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     fn vote(&mut self, node: u16, candidate: u16, term: u64, committed: bool) {
-        self.say(
+        self.emit(
             node,
             Evidence::Vote {
                 term: Term(term),
@@ -128,7 +128,7 @@ impl Cluster {
     }
 
     pub(super) fn persist(&mut self, node: u16, from: u64, to: u64, term: u64) {
-        self.say(
+        self.emit(
             node,
             Evidence::Persist {
                 from: LogIndex(from),
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     pub(super) fn commit(&mut self, node: u16, index: u64, term: u64) {
-        self.say(
+        self.emit(
             node,
             Evidence::Commit {
                 index: LogIndex(index),
@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     fn apply(&mut self, node: u16, index: u64, term: u64, revision: i64, operation: u64) {
-        self.say(
+        self.emit(
             node,
             Evidence::Apply {
                 index: LogIndex(index),
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     pub(super) fn ack(&mut self, node: u16, index: u64, term: u64, operation: u64) {
-        self.say(
+        self.emit(
             node,
             Evidence::Ack {
                 operation,
@@ -177,9 +177,9 @@ impl Cluster {
 
     /// Reads on the leader n1. n2 confirms with a response to a message sent after the read arrived, or long before.
     fn read(&mut self, read: u64, index: u64, is_confirmed: bool) {
-        self.say(1, Evidence::ReadBegun { read });
+        self.emit(1, Evidence::ReadBegun { read });
         let sent_ns = if is_confirmed { self.time_ns } else { 1 };
-        self.say(
+        self.emit(
             1,
             Evidence::Confirmed {
                 by: member(2),
@@ -188,11 +188,11 @@ impl Cluster {
             },
         );
         self.name(read, index);
-        self.answer(1, read, index);
+        self.serve_read(1, read, index);
     }
 
     fn name(&mut self, read: u64, index: u64) {
-        self.say(
+        self.emit(
             1,
             Evidence::ReadIndex {
                 read,
@@ -203,8 +203,8 @@ impl Cluster {
         );
     }
 
-    fn answer(&mut self, node: u16, read: u64, index: u64) {
-        self.say(
+    fn serve_read(&mut self, node: u16, read: u64, index: u64) {
+        self.emit(
             node,
             Evidence::Read {
                 operation: 900 + read,
@@ -226,20 +226,20 @@ impl Cluster {
     }
 
     #[track_caller]
-    pub(super) fn is_healthy(&self) {
+    pub(super) fn assert_healthy(&self) {
         assert_eq!(self.auditor.findings(), [], "the cluster is healthy");
     }
 
     /// Returns the violated properties, in order of the violations.
-    pub(super) fn broken(&self) -> Vec<&str> {
+    pub(super) fn violated_properties(&self) -> Vec<&str> {
         let findings = self.auditor.findings();
         findings.iter().map(|finding| finding.property.as_str()).collect()
     }
 }
 
 #[test]
-fn a_healthy_cluster_is_silent_and_everything_is_checked() {
-    let mut cluster = Cluster::founded();
+fn healthy_cluster_exercises_and_passes_all_invariants() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.read(1, 2, true);
     cluster.persist(3, 2, 2, 1);
@@ -252,7 +252,7 @@ fn a_healthy_cluster_is_silent_and_everything_is_checked() {
     cluster.persist(3, 3, 3, 2);
     cluster.commit(2, 3, 2);
     cluster.vote(1, 2, 2, true);
-    cluster.say(
+    cluster.emit(
         1,
         Evidence::Truncate {
             after: Some(LogIndex(2)),
@@ -268,18 +268,18 @@ fn a_healthy_cluster_is_silent_and_everything_is_checked() {
         }),
         Some(position(3, 2)),
     );
-    cluster.is_healthy();
+    cluster.assert_healthy();
     for checked in cluster.auditor.results() {
         assert!(checked.judged > 0, "{} is exercised", checked.id);
     }
 }
 
 #[test]
-fn an_acknowledgement_before_the_commit_is_seen_with_who_had_what() {
-    let mut cluster = Cluster::founded();
+fn detects_ack_before_commit_and_reports_node_states() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
     cluster.ack(1, 2, 1, 7);
-    assert_eq!(cluster.broken(), ["acknowledged-on-quorum"]);
+    assert_eq!(cluster.violated_properties(), ["acknowledged-on-quorum"]);
     let finding = &cluster.auditor.findings()[0];
     assert!(finding.sentence.contains("only n1 has it"), "{}", finding.sentence);
     let state = finding.picture.as_ref().expect("a state");
@@ -290,19 +290,19 @@ fn an_acknowledgement_before_the_commit_is_seen_with_who_had_what() {
 }
 
 #[test]
-fn a_durable_entry_that_nobody_committed_is_not_to_be_acknowledged() {
-    let mut cluster = Cluster::founded();
+fn detects_ack_of_durable_but_uncommitted_entry() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
     cluster.persist(2, 2, 2, 1);
     cluster.ack(1, 2, 1, 7);
-    assert_eq!(cluster.broken(), ["acknowledged-on-quorum"]);
+    assert_eq!(cluster.violated_properties(), ["acknowledged-on-quorum"]);
 }
 
 #[test]
-fn a_commit_counts_only_what_is_durable_and_not_truncated() {
-    let mut cluster = Cluster::founded();
+fn commit_quorum_counts_only_durable_untruncated_entries() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(2, 2, 2, 1);
-    cluster.say(
+    cluster.emit(
         2,
         Evidence::Truncate {
             after: Some(LogIndex(1)),
@@ -310,24 +310,24 @@ fn a_commit_counts_only_what_is_durable_and_not_truncated() {
     );
     cluster.persist(1, 2, 2, 1);
     cluster.commit(1, 2, 1);
-    assert_eq!(cluster.broken(), ["committed-on-quorum"]);
+    assert_eq!(cluster.violated_properties(), ["committed-on-quorum"]);
 }
 
 #[test]
 fn a_quorum_without_the_leaders_own_sync_suffices() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(2, 2, 2, 1);
     cluster.persist(3, 2, 2, 1);
     cluster.commit(1, 2, 1);
-    cluster.is_healthy();
+    cluster.assert_healthy();
 }
 
 #[test]
-fn a_learner_is_not_counted() {
-    let mut cluster = Cluster::founded();
+fn learner_does_not_count_toward_quorum() {
+    let mut cluster = Cluster::bootstrapped();
     let mut configuration = voters(&[1, 2]);
     configuration.learners = vec![member(3)];
-    cluster.say(
+    cluster.emit(
         1,
         Evidence::Configured {
             index: LogIndex(2),
@@ -338,15 +338,15 @@ fn a_learner_is_not_counted() {
     cluster.persist(1, 2, 2, 1);
     cluster.persist(3, 2, 2, 1);
     cluster.commit(1, 2, 1);
-    assert_eq!(cluster.broken(), ["committed-on-quorum"]);
+    assert_eq!(cluster.violated_properties(), ["committed-on-quorum"]);
 }
 
 #[test]
-fn each_of_two_sets_of_voters_needs_its_majority() {
-    let mut cluster = Cluster::founded();
+fn joint_configuration_needs_both_majorities() {
+    let mut cluster = Cluster::bootstrapped();
     let mut configuration = voters(&[1, 2, 3]);
     configuration.voters.push(vec![member(3)]);
-    cluster.say(
+    cluster.emit(
         1,
         Evidence::Configured {
             index: LogIndex(2),
@@ -357,58 +357,62 @@ fn each_of_two_sets_of_voters_needs_its_majority() {
     cluster.persist(1, 2, 2, 1);
     cluster.persist(2, 2, 2, 1);
     cluster.commit(1, 2, 1);
-    assert_eq!(cluster.broken(), ["committed-on-quorum"]);
+    assert_eq!(cluster.violated_properties(), ["committed-on-quorum"]);
 }
 
 #[test]
 fn two_entries_cannot_be_committed_at_one_index() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.commit(3, 2, 2);
     assert!(
-        cluster.broken().contains(&"committed-on-quorum"),
+        cluster.violated_properties().contains(&"committed-on-quorum"),
         "{:?}",
-        cluster.broken()
+        cluster.violated_properties()
     );
 }
 
 #[test]
-fn an_entry_of_an_older_term_is_not_committed_by_counting() {
-    let mut cluster = Cluster::founded();
+fn older_term_entry_cannot_be_committed_by_counting_replicas() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
     cluster.persist(2, 2, 2, 1);
     cluster.elect(2, &[2, 3], 2);
     cluster.commit(2, 2, 1);
-    assert_eq!(cluster.broken(), ["commits-own-term"]);
+    assert_eq!(cluster.violated_properties(), ["commits-own-term"]);
 }
 
 #[test]
 fn a_term_has_one_leader() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.vote(3, 3, 1, true);
-    assert!(cluster.broken().contains(&"one-leader"), "{:?}", cluster.broken());
+    assert!(
+        cluster.violated_properties().contains(&"one-leader"),
+        "{:?}",
+        cluster.violated_properties()
+    );
 }
 
 #[test]
 fn a_leader_needs_durable_votes_of_a_majority() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.elect(2, &[2], 2);
-    assert_eq!(cluster.broken(), ["one-leader"]);
+    assert_eq!(cluster.violated_properties(), ["one-leader"]);
 }
 
 #[test]
 fn a_member_votes_once_in_a_term() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.vote(3, 2, 2, false);
-    cluster.is_healthy();
+    cluster.assert_healthy();
     cluster.vote(3, 3, 2, false);
-    assert_eq!(cluster.broken(), ["votes-kept"]);
+    assert_eq!(cluster.violated_properties(), ["votes-kept"]);
 }
 
 #[test]
-fn a_vote_is_not_forgotten_by_a_restart_unless_the_disk_lied() {
+fn vote_must_survive_restart_unless_disk_is_faulty() {
     for lied in [false, true] {
-        let mut cluster = Cluster::founded();
+        let mut cluster = Cluster::bootstrapped();
         cluster.vote(3, 2, 2, false);
         if lied {
             cluster
@@ -417,15 +421,15 @@ fn a_vote_is_not_forgotten_by_a_restart_unless_the_disk_lied() {
         }
         cluster.boot(3, None, Some(position(1, 1)));
         let expected: &[&str] = if lied { &[] } else { &["votes-kept"] };
-        assert_eq!(cluster.broken(), expected);
+        assert_eq!(cluster.violated_properties(), expected);
     }
 }
 
 #[test]
-fn equal_index_and_term_mean_equal_chains() {
-    let mut cluster = Cluster::founded();
+fn equal_index_and_term_require_equal_hash_chains() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
-    cluster.say(
+    cluster.emit(
         2,
         Evidence::Persist {
             from: LogIndex(2),
@@ -435,21 +439,21 @@ fn equal_index_and_term_mean_equal_chains() {
             under: Term(1),
         },
     );
-    assert_eq!(cluster.broken(), ["logs-match"]);
+    assert_eq!(cluster.violated_properties(), ["logs-match"]);
 }
 
 #[test]
-fn a_leader_without_a_committed_entry_is_seen_when_it_is_elected() {
-    let mut cluster = Cluster::founded();
+fn detects_leader_elected_without_committed_entry() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.elect(3, &[2, 3], 2);
-    assert_eq!(cluster.broken(), ["leader-completeness"]);
+    assert_eq!(cluster.violated_properties(), ["leader-completeness"]);
 }
 
 /// n3 was elected in term 2, but learns of it only after n1 has led term 3 and committed an entry there.
 #[test]
-fn a_leader_that_is_late_owes_nothing_to_later_terms() {
-    let mut cluster = Cluster::founded();
+fn stale_leader_need_not_hold_commits_of_later_terms() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.vote(2, 3, 2, false);
     cluster.vote(3, 3, 2, false);
     cluster.elect(1, &[1, 2], 3);
@@ -457,27 +461,27 @@ fn a_leader_that_is_late_owes_nothing_to_later_terms() {
     cluster.persist(2, 2, 2, 3);
     cluster.commit(1, 2, 3);
     cluster.vote(3, 3, 2, true);
-    cluster.is_healthy();
+    cluster.assert_healthy();
 }
 
 #[test]
-fn a_committed_entry_is_not_cut_off() {
-    let mut cluster = Cluster::founded();
+fn detects_truncation_of_committed_entry() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
-    cluster.say(
+    cluster.emit(
         2,
         Evidence::Truncate {
             after: Some(LogIndex(1)),
         },
     );
-    assert_eq!(cluster.broken(), ["committed-kept"]);
+    assert_eq!(cluster.violated_properties(), ["committed-kept"]);
 }
 
 /// n2 has an entry of a deposed leader where n1 and n3 committed another one. Its copies before that index are not
 /// needed.
 #[test]
-fn a_divergent_log_may_be_cut_off_earlier_than_where_it_diverges() {
-    let mut cluster = Cluster::founded();
+fn divergent_log_may_be_truncated_before_divergence_point() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.persist(3, 2, 2, 1);
     cluster.persist(2, 3, 3, 1);
@@ -485,20 +489,20 @@ fn a_divergent_log_may_be_cut_off_earlier_than_where_it_diverges() {
     cluster.persist(1, 3, 3, 2);
     cluster.persist(3, 3, 3, 2);
     cluster.commit(3, 3, 2);
-    cluster.say(
+    cluster.emit(
         2,
         Evidence::Truncate {
             after: Some(LogIndex(1)),
         },
     );
-    cluster.is_healthy();
+    cluster.assert_healthy();
 }
 
 /// n1 proposed entry 2 in term 1 and committed it in term 3. n4 has it from term 1, and is in contact only with n2,
 /// which leads term 2 without it.
 #[test]
-fn a_copy_that_nobody_counted_may_be_cut_off() {
-    let mut cluster = Cluster::founded();
+fn replica_outside_commit_quorum_may_be_truncated() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.boot(4, None, None);
     cluster.persist(4, 0, 0, 0);
     cluster.persist(4, 1, 1, 1);
@@ -513,36 +517,36 @@ fn a_copy_that_nobody_counted_may_be_cut_off() {
     cluster.commit(1, 3, 3);
     cluster.apply(1, 2, 1, 2, 7);
     cluster.vote(4, 2, 2, true);
-    cluster.say(
+    cluster.emit(
         4,
         Evidence::Truncate {
             after: Some(LogIndex(1)),
         },
     );
-    cluster.is_healthy();
+    cluster.assert_healthy();
 }
 
 #[test]
-fn nothing_that_was_applied_is_cut_off() {
-    let mut cluster = Cluster::founded();
-    cluster.say(3, Evidence::Truncate { after: None });
-    assert_eq!(cluster.broken(), ["committed-kept"]);
+fn detects_truncation_of_applied_entry() {
+    let mut cluster = Cluster::bootstrapped();
+    cluster.emit(3, Evidence::Truncate { after: None });
+    assert_eq!(cluster.violated_properties(), ["committed-kept"]);
 }
 
 /// A log reader for which every disk is empty.
-struct Empty(DurableLog);
+struct EmptyDisks(DurableLog);
 
-impl LogReader for Empty {
+impl LogReader for EmptyDisks {
     fn log(&mut self, _node: NodeId) -> Option<&DurableLog> {
         Some(&self.0)
     }
 }
 
 #[test]
-fn a_node_recovers_what_is_on_its_disk_and_nothing_else() {
+fn recovered_state_must_match_disk() {
     for (last, expected) in [(None, &[][..]), (Some(position(1, 1)), &["boot-is-fold"][..])] {
-        let mut cluster = Cluster::silent(Scope::Exact);
-        cluster.say_with(
+        let mut cluster = Cluster::without_events(Scope::Exact);
+        cluster.emit_with_logs(
             1,
             Evidence::Boot {
                 node: NodeId(1),
@@ -551,37 +555,37 @@ fn a_node_recovers_what_is_on_its_disk_and_nothing_else() {
                 last,
                 purged: None,
             },
-            &mut Empty(DurableLog::default()),
+            &mut EmptyDisks(DurableLog::default()),
         );
-        assert_eq!(cluster.broken(), expected, "{last:?}");
+        assert_eq!(cluster.violated_properties(), expected, "{last:?}");
     }
 }
 
 #[test]
-fn a_durable_entry_is_there_after_a_restart() {
+fn durable_entry_must_survive_restart() {
     let vote = Some(Ballot {
         term: Term(1),
         voted_for: member(1),
         committed: true,
     });
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(2, 2, 4, 1);
     // This truncation may or may not have reached the disk before the crash.
-    cluster.say(
+    cluster.emit(
         2,
         Evidence::Truncate {
             after: Some(LogIndex(3)),
         },
     );
     cluster.boot(2, vote, Some(position(4, 1)));
-    cluster.is_healthy();
+    cluster.assert_healthy();
     cluster.boot(2, vote, Some(position(2, 1)));
-    assert_eq!(cluster.broken(), ["boot-is-fold"]);
+    assert_eq!(cluster.violated_properties(), ["boot-is-fold"]);
 }
 
 #[test]
-fn what_was_purged_is_not_applied_again_without_a_snapshot() {
-    let mut cluster = Cluster::founded();
+fn purged_entries_cannot_be_reapplied_without_snapshot() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.boot(
         3,
         Some(Ballot {
@@ -592,66 +596,70 @@ fn what_was_purged_is_not_applied_again_without_a_snapshot() {
         Some(position(1, 1)),
     );
     cluster.apply(3, 1, 1, 1, 0);
-    assert_eq!(cluster.broken(), ["boot-is-fold"]);
+    assert_eq!(cluster.violated_properties(), ["boot-is-fold"]);
 }
 
 #[test]
-fn all_apply_the_same_to_the_same_effect() {
-    let mut cluster = Cluster::founded();
+fn nodes_must_apply_same_entries_with_same_results() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.apply(2, 2, 1, 3, 7);
-    assert_eq!(cluster.broken(), ["applied-agree"]);
+    assert_eq!(cluster.violated_properties(), ["applied-agree"]);
 }
 
 #[test]
-fn nothing_is_applied_twice_or_left_out() {
+fn detects_repeated_or_skipped_apply() {
     for index in [1, 3] {
-        let mut cluster = Cluster::founded();
+        let mut cluster = Cluster::bootstrapped();
         cluster.write();
         cluster.apply(2, index, 1, 2, 0);
-        assert_eq!(cluster.broken(), ["applied-agree"], "after entry 1 entry {index}");
+        assert_eq!(
+            cluster.violated_properties(),
+            ["applied-agree"],
+            "after entry 1 entry {index}"
+        );
     }
 }
 
 #[test]
-fn a_read_waits_for_what_was_acknowledged_before_it() {
-    let mut cluster = Cluster::founded();
+fn read_index_must_cover_acknowledged_writes() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.read(1, 1, true);
-    assert_eq!(cluster.broken(), ["read-index-fresh"]);
+    assert_eq!(cluster.violated_properties(), ["read-index-fresh"]);
 }
 
 #[test]
 fn a_read_is_not_answered_before_its_index_is_applied() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
     cluster.persist(2, 2, 2, 1);
     cluster.commit(1, 2, 1);
     cluster.read(1, 2, true);
-    assert_eq!(cluster.broken(), ["read-index-fresh"]);
+    assert_eq!(cluster.violated_properties(), ["read-index-fresh"]);
 }
 
 #[test]
-fn a_read_that_no_quorum_confirmed_is_seen() {
-    let mut cluster = Cluster::founded();
+fn detects_read_without_quorum_confirmation() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.read(1, 1, true);
-    cluster.is_healthy();
+    cluster.assert_healthy();
     cluster.read(2, 1, false);
-    assert_eq!(cluster.broken(), ["reads-confirmed"]);
+    assert_eq!(cluster.violated_properties(), ["reads-confirmed"]);
 }
 
 #[test]
-fn an_index_that_was_named_before_the_read_arrived_is_not_for_it() {
-    let mut cluster = Cluster::founded();
+fn detects_read_index_issued_before_read_arrived() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.read(1, 1, true);
-    cluster.say(2, Evidence::ReadBegun { read: 1 });
-    cluster.answer(2, 1, 1);
-    assert_eq!(cluster.broken(), ["reads-confirmed"]);
+    cluster.emit(2, Evidence::ReadBegun { read: 1 });
+    cluster.serve_read(2, 1, 1);
+    assert_eq!(cluster.violated_properties(), ["reads-confirmed"]);
 }
 
 #[test]
-fn a_leader_that_was_not_elected_in_this_life_names_no_index() {
-    let mut cluster = Cluster::founded();
+fn restarted_leader_needs_election_before_issuing_read_index() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.boot(
         1,
         Some(Ballot {
@@ -664,36 +672,36 @@ fn a_leader_that_was_not_elected_in_this_life_names_no_index() {
     cluster.apply(1, 0, 0, 1, 0);
     cluster.apply(1, 1, 1, 1, 0);
     cluster.read(1, 1, true);
-    assert_eq!(cluster.broken(), ["reads-confirmed"]);
+    assert_eq!(cluster.violated_properties(), ["reads-confirmed"]);
 }
 
 #[test]
 fn an_operation_is_committed_once() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.persist(1, 3, 3, 1);
     cluster.persist(2, 3, 3, 1);
     cluster.commit(1, 3, 1);
     cluster.apply(1, 3, 1, 3, 7);
-    assert_eq!(cluster.broken(), ["committed-once"]);
+    assert_eq!(cluster.violated_properties(), ["committed-once"]);
 }
 
 #[test]
-fn what_failed_has_no_effect_before_or_after() {
-    let mut cluster = Cluster::founded();
+fn failed_operation_must_never_take_effect() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.auditor.failed(7, 0, &mut NoLogReader);
-    assert_eq!(cluster.broken(), ["failed-stays-out"]);
+    assert_eq!(cluster.violated_properties(), ["failed-stays-out"]);
 
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     cluster.auditor.failed(7, 0, &mut NoLogReader);
     cluster.write();
-    assert_eq!(cluster.broken(), ["failed-stays-out"]);
+    assert_eq!(cluster.violated_properties(), ["failed-stays-out"]);
 }
 
 #[test]
-fn recorded_evidence_is_checked_by_the_rules_that_need_no_common_order() {
-    let mut cluster = Cluster::silent(Scope::Recorded);
+fn recorded_evidence_skips_invariants_that_need_global_order() {
+    let mut cluster = Cluster::without_events(Scope::Recorded);
     // All events of n2 come first: its commits precede those of the leader that made them.
     cluster.boot(2, None, None);
     cluster.vote(2, 1, 1, true);
@@ -711,7 +719,7 @@ fn recorded_evidence_is_checked_by_the_rules_that_need_no_common_order() {
     cluster.apply(1, 0, 0, 1, 0);
     cluster.apply(1, 1, 1, 1, 0);
     cluster.apply(1, 2, 1, 2, 7);
-    cluster.is_healthy();
+    cluster.assert_healthy();
     let checked: Vec<&str> = cluster.auditor.results().iter().map(|checked| checked.id).collect();
     assert!(!checked.contains(&"acknowledged-on-quorum"), "{checked:?}");
     assert!(checked.contains(&"applied-agree"), "{checked:?}");
@@ -725,18 +733,18 @@ fn an_empty_disk_holds_nothing() {
 }
 
 #[test]
-fn a_new_leader_names_no_index_of_an_older_term_before_its_first_commit() {
+fn new_leader_cannot_issue_old_term_read_index_before_first_commit() {
     for (index, expected) in [(2, &[][..]), (1, &["reads-confirmed"][..])] {
-        let mut cluster = Cluster::founded();
+        let mut cluster = Cluster::bootstrapped();
         cluster.elect(2, &[2, 3], 2);
-        cluster.say(2, Evidence::ReadBegun { read: 1 });
+        cluster.emit(2, Evidence::ReadBegun { read: 1 });
         let sent_ns = cluster.time_ns;
         for by in [1, 3] {
             let by = member(by);
             let term = Term(2);
-            cluster.say(2, Evidence::Confirmed { by, term, sent_ns });
+            cluster.emit(2, Evidence::Confirmed { by, term, sent_ns });
         }
-        cluster.say(
+        cluster.emit(
             2,
             Evidence::ReadIndex {
                 read: 1,
@@ -745,26 +753,26 @@ fn a_new_leader_names_no_index_of_an_older_term_before_its_first_commit() {
                 lease: false,
             },
         );
-        assert_eq!(cluster.broken(), expected, "index {index}");
+        assert_eq!(cluster.violated_properties(), expected, "index {index}");
     }
 }
 
 #[test]
-fn who_lost_an_election_follows_the_winner_and_nobody_else() {
-    let mut cluster = Cluster::founded();
+fn election_loser_may_follow_only_the_winner() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.vote(3, 3, 2, false);
     cluster.elect(2, &[1, 2], 2);
     cluster.vote(3, 2, 2, true);
-    cluster.is_healthy();
+    cluster.assert_healthy();
     cluster.vote(3, 3, 2, false);
-    assert_eq!(cluster.broken(), ["votes-kept"]);
+    assert_eq!(cluster.violated_properties(), ["votes-kept"]);
 }
 
 #[test]
-fn a_new_leader_may_act_on_a_commit_of_the_one_before() {
-    let mut cluster = Cluster::founded();
+fn new_leader_may_rely_on_previous_leaders_commit() {
+    let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.elect(2, &[2, 3], 2);
     cluster.commit(2, 2, 1);
-    cluster.is_healthy();
+    cluster.assert_healthy();
 }

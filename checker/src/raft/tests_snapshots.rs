@@ -14,20 +14,20 @@ fn a_purge_needs_a_snapshot() {
         configured: Some(LogIndex(0)),
         configuration: voters(&[1, 2, 3]),
     };
-    let mut cluster = Cluster::founded();
-    cluster.say(2, snapshot(position(1, 1)));
-    cluster.say(2, Evidence::Purge { upto: position(1, 1) });
-    cluster.is_healthy();
-    cluster.say(3, snapshot(position(0, 0)));
-    cluster.say(3, Evidence::Purge { upto: position(1, 1) });
-    assert_eq!(cluster.broken(), ["committed-kept"]);
+    let mut cluster = Cluster::bootstrapped();
+    cluster.emit(2, snapshot(position(1, 1)));
+    cluster.emit(2, Evidence::Purge { upto: position(1, 1) });
+    cluster.assert_healthy();
+    cluster.emit(3, snapshot(position(0, 0)));
+    cluster.emit(3, Evidence::Purge { upto: position(1, 1) });
+    assert_eq!(cluster.violated_properties(), ["committed-kept"]);
 }
 
 #[test]
 fn snapshots_of_one_index_are_equal() {
-    let mut cluster = Cluster::founded();
+    let mut cluster = Cluster::bootstrapped();
     for (node, digest) in [(1, 1), (2, 2)] {
-        cluster.say(
+        cluster.emit(
             node,
             Evidence::Snapshot {
                 origin: SnapshotOrigin::Built,
@@ -39,14 +39,14 @@ fn snapshots_of_one_index_are_equal() {
             },
         );
     }
-    assert_eq!(cluster.broken(), ["applied-agree"]);
+    assert_eq!(cluster.violated_properties(), ["applied-agree"]);
 }
 
 #[test]
-fn a_snapshot_has_the_revision_that_its_last_entry_led_to() {
+fn snapshot_revision_must_match_its_last_entry() {
     for (revision, expected) in [(1, &[][..]), (2, &["applied-agree"][..])] {
-        let mut cluster = Cluster::founded();
-        cluster.say(
+        let mut cluster = Cluster::bootstrapped();
+        cluster.emit(
             2,
             Evidence::Snapshot {
                 origin: SnapshotOrigin::Loaded,
@@ -57,6 +57,6 @@ fn a_snapshot_has_the_revision_that_its_last_entry_led_to() {
                 configuration: voters(&[1, 2, 3]),
             },
         );
-        assert_eq!(cluster.broken(), expected, "revision {revision}");
+        assert_eq!(cluster.violated_properties(), expected, "revision {revision}");
     }
 }

@@ -67,12 +67,12 @@ impl View {
         &self.committed
     }
 
-    pub(super) fn suspect(&mut self, node: NodeId, why: Option<String>) {
+    pub(super) fn set_suspicion(&mut self, node: NodeId, why: Option<String>) {
         self.nodes.entry(node).or_default().suspect = why;
     }
 
     /// Updates the state with an event.
-    pub(super) fn hear(&mut self, moment: &Moment, evidence: &Evidence, logs: &mut dyn LogReader) {
+    pub(super) fn apply_event(&mut self, moment: &Moment, evidence: &Evidence, logs: &mut dyn LogReader) {
         let member = self.nodes.entry(moment.node).or_default();
         member.hear(evidence);
         match evidence {
@@ -81,7 +81,8 @@ impl View {
                 self.node_ids.insert(*id, moment.node);
             }
             Evidence::Commit { index, term, chain } => {
-                self.committed.advance(*index, *term, *chain, logs, &self.nodes);
+                self.committed
+                    .advance_commit_index(*index, *term, *chain, logs, &self.nodes);
             }
             Evidence::Apply { index, term, .. } => self.committed.learn_term(*index, *term),
             _ => {}
@@ -127,7 +128,7 @@ impl Committed {
     }
 
     /// Marks the entries up to `index` as committed. Entries in between are read from a disk that holds the last one.
-    fn advance(
+    fn advance_commit_index(
         &mut self,
         index: LogIndex,
         term: Term,

@@ -83,6 +83,21 @@ struct Entry {
     under: Term,
 }
 
+/// Damage after which the rest of a log is ignored.
+#[derive(Debug, thiserror::Error)]
+enum LogDamage {
+    #[error("segment {0:x} is missing")]
+    MissingSegment(u64),
+    #[error("segment {0:x} does not follow the previous segment")]
+    SegmentOutOfSequence(u64),
+    #[error("entry {0} does not follow the previous entry")]
+    EntryOutOfSequence(LogIndex),
+    #[error("the hash chain breaks at entry {0}")]
+    BrokenHashChain(LogIndex),
+    #[error("a segment does not start with the state in which the previous one ended")]
+    StateMismatch,
+}
+
 const SEGMENT_MAGIC: &[u8] = b"TRIBWAL\x01";
 const SEGMENT_HEAD: u64 = 32;
 const BATCH_MAGIC: &[u8] = b"WbAt";
@@ -105,7 +120,10 @@ impl DurableLog {
             self.may_go_on = true;
             self.find_snapshot(files);
         }
-        self.ends_early = self.read_on(files).err();
+        self.ends_early = self
+            .read_remaining_segments(files)
+            .err()
+            .map(|damage| damage.to_string());
     }
 
     /// Returns the last vote.
@@ -177,15 +195,15 @@ impl DurableLog {
             return;
         }
         self.snapshot = newest.as_ref().and_then(|path| {
-            let (index, term) = snapshot_name(path)?;
-            let chain = snapshot_chain(files.read_at(path, 0, usize::MAX).as_ref())?;
+            let (index, term) = parse_snapshot_name(path)?;
+            let chain = snapshot_chain_hash(files.read_at(path, 0, usize::MAX).as_ref())?;
             Some(Position { index, term, chain })
         });
         self.snapshot_path = newest;
     }
 
     /// Reads the remaining segments. An error is damage after which nothing counts.
-    fn read_on(&mut self, files: &impl Files) -> Result<(), String> {
+    fn read_remaining_segments(&mut self, files: &impl Files) -> Result<(), LogDamage> {
         loop {
             self.read_segment(files)?;
             if !self.may_go_on {
@@ -203,16 +221,16 @@ impl DurableLog {
                 return Ok(());
             };
             if read.is_some_and(|read| number != read + 1) {
-                return Err(format!("segment {:x} is missing", number - 1));
+                return Err(LogDamage::MissingSegment(number - 1));
             }
-            let path = path_of(number);
+            let path = segment_path(number);
             let head = files.read_at(&path, 0, SEGMENT_HEAD as usize);
-            let Some(first_batch) = segment_head(head.as_ref(), number) else {
+            let Some(first_batch) = parse_segment_header(head.as_ref(), number) else {
                 // The segment is incomplete, and no write to it was acknowledged.
                 return Ok(());
             };
             if self.segment.is_some_and(|segment| segment.next_batch != first_batch) {
-                return Err(format!("segment {number:x} does not follow the previous segment"));
+                return Err(LogDamage::SegmentOutOfSequence(number));
             }
             self.segment = Some(Segment {
                 number,
@@ -223,15 +241,15 @@ impl DurableLog {
     }
 
     /// Reads the remaining whole batches of the current segment. An error is damage after which nothing counts.
-    fn read_segment(&mut self, files: &impl Files) -> Result<(), String> {
+    fn read_segment(&mut self, files: &impl Files) -> Result<(), LogDamage> {
         let Some(mut segment) = self.segment else { return Ok(()) };
-        let path = path_of(segment.number);
+        let path = segment_path(segment.number);
         loop {
             // Usually several whole batches are available at once, or one large one.
             let bytes = files.read_on(&path, segment.at);
             let mut rest = bytes.as_ref();
             let mut has_read = false;
-            while let Some((number, length)) = batch_head(rest)
+            while let Some((number, length)) = parse_batch_header(rest)
                 && let Some(batch) = rest.get(BATCH_HEAD..BATCH_HEAD + length)
             {
                 if !self.read_batch(&mut segment, number, batch)? {
@@ -244,7 +262,7 @@ impl DurableLog {
                 continue;
             }
             let head = files.read_at(&path, segment.at, BATCH_HEAD);
-            let Some((number, length)) = batch_head(head.as_ref()) else {
+            let Some((number, length)) = parse_batch_header(head.as_ref()) else {
                 return Ok(());
             };
             let batch = files.read_at(&path, segment.at + BATCH_HEAD as u64, length);
@@ -255,8 +273,8 @@ impl DurableLog {
     }
 
     /// Applies the next batch. Returns false if it is another one, or incomplete.
-    fn read_batch(&mut self, segment: &mut Segment, number: u64, batch: &[u8]) -> Result<bool, String> {
-        let records = whole_records(batch).filter(|_| number == segment.next_batch);
+    fn read_batch(&mut self, segment: &mut Segment, number: u64, batch: &[u8]) -> Result<bool, LogDamage> {
+        let records = parse_complete_batch(batch).filter(|_| number == segment.next_batch);
         let Some(records) = records else { return Ok(false) };
         for record in records {
             self.apply(&record)?;
@@ -267,15 +285,15 @@ impl DurableLog {
         Ok(true)
     }
 
-    fn apply(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn apply(&mut self, record: &Record<'_>) -> Result<(), LogDamage> {
         match *record {
             Record::Entry(position, payload) => {
                 if self.last.is_some_and(|last| last.index.0 + 1 != position.index.0) {
-                    return Err(format!("entry {} does not follow the previous entry", position.index));
+                    return Err(LogDamage::EntryOutOfSequence(position.index));
                 }
                 let before = self.last.map(|last| last.chain).unwrap_or_default();
-                if chain_after(before, position, payload) != position.chain {
-                    return Err(format!("the hash chain breaks at entry {}", position.index));
+                if next_chain_hash(before, position, payload) != position.chain {
+                    return Err(LogDamage::BrokenHashChain(position.index));
                 }
                 let under = self.vote.map(|vote| vote.term).unwrap_or_default();
                 self.last = Some(position);
@@ -300,7 +318,7 @@ impl DurableLog {
                     self.purge(upto);
                 }
                 if self.last != last {
-                    return Err("a segment does not start with the state in which the previous one ended".to_owned());
+                    return Err(LogDamage::StateMismatch);
                 }
             }
         }
@@ -323,7 +341,7 @@ impl DurableLog {
 }
 
 /// Returns the chain after an entry: `xxh3_128(chain before, term, index, payload)`.
-fn chain_after(before: Chain, position: Position, payload: &[u8]) -> Chain {
+fn next_chain_hash(before: Chain, position: Position, payload: &[u8]) -> Chain {
     let mut hash = Xxh3::new();
     hash.update(&before.0.to_le_bytes());
     hash.update(&position.term.0.to_le_bytes());
@@ -332,13 +350,13 @@ fn chain_after(before: Chain, position: Position, payload: &[u8]) -> Chain {
     Chain(hash.digest128())
 }
 
-fn path_of(segment: u64) -> String {
+fn segment_path(segment: u64) -> String {
     format!("wal/{segment:016x}.wal")
 }
 
 /// Returns the number of the first batch of a segment, if the header is valid.
-fn segment_head(bytes: &[u8], number: u64) -> Option<u64> {
-    let mut rest = Reader(bytes);
+fn parse_segment_header(bytes: &[u8], number: u64) -> Option<u64> {
+    let mut rest = ByteReader(bytes);
     let is_right = rest.take(8)? == SEGMENT_MAGIC && rest.u64()? == number;
     let first_batch = rest.u64()?;
     rest.take(4)?;
@@ -347,8 +365,8 @@ fn segment_head(bytes: &[u8], number: u64) -> Option<u64> {
 }
 
 /// Returns the number of a batch, and the length of the data after its header.
-fn batch_head(head: &[u8]) -> Option<(u64, usize)> {
-    let mut rest = Reader(head);
+fn parse_batch_header(head: &[u8]) -> Option<(u64, usize)> {
+    let mut rest = ByteReader(head);
     let magic = rest.take(4)?;
     let length = rest.u32()?;
     let number = rest.u64()?;
@@ -358,9 +376,9 @@ fn batch_head(head: &[u8]) -> Option<(u64, usize)> {
 }
 
 /// Returns the records of a batch, if the batch is complete.
-fn whole_records(batch: &[u8]) -> Option<Vec<Record<'_>>> {
+fn parse_complete_batch(batch: &[u8]) -> Option<Vec<Record<'_>>> {
     let (&mark, content) = batch.split_last()?;
-    let mut rest = Reader(content);
+    let mut rest = ByteReader(content);
     let mut records = Vec::new();
     while !rest.0.is_empty() {
         let length = rest.u32()? as usize;
@@ -390,7 +408,7 @@ enum Record<'a> {
 impl<'a> Record<'a> {
     fn read(body: &'a [u8]) -> Option<Self> {
         let (&kind, rest) = body.split_first()?;
-        let mut rest = Reader(rest);
+        let mut rest = ByteReader(rest);
         let record = match kind {
             1 => Self::Entry(rest.position()?, std::mem::take(&mut rest.0)),
             2 => Self::Vote(rest.ballot()?),
@@ -398,15 +416,15 @@ impl<'a> Record<'a> {
                 rest.take(16)?;
                 Self::Committed
             }
-            4 => Self::Truncate(rest.option(Reader::position)?),
+            4 => Self::Truncate(rest.option(ByteReader::position)?),
             5 => Self::Purge(rest.position()?),
             6 => {
-                let vote = rest.option(Reader::ballot)?;
+                let vote = rest.option(ByteReader::ballot)?;
                 rest.option(|rest| rest.take(16).map(drop))?;
                 Self::State {
                     vote,
-                    purged: rest.option(Reader::position)?,
-                    last: rest.option(Reader::position)?,
+                    purged: rest.option(ByteReader::position)?,
+                    last: rest.option(ByteReader::position)?,
                 }
             }
             _ => return None,
@@ -416,25 +434,25 @@ impl<'a> Record<'a> {
 }
 
 /// Parses the index and the term in the name of a snapshot. The member may add anything after them.
-fn snapshot_name(path: &str) -> Option<(LogIndex, Term)> {
+fn parse_snapshot_name(path: &str) -> Option<(LogIndex, Term)> {
     let name = path.strip_prefix("snap/")?.strip_suffix(".snap")?;
     let mut numbers = name.split('-').map(|text| u64::from_str_radix(text, 16).ok());
     Some((LogIndex(numbers.next()??), Term(numbers.next()??)))
 }
 
 /// Returns the chain at the end of a snapshot, if its hash is valid. The first frame begins with the chain in LEB128.
-fn snapshot_chain(bytes: &[u8]) -> Option<Chain> {
+fn snapshot_chain_hash(bytes: &[u8]) -> Option<Chain> {
     let (content, hash) = bytes.split_last_chunk::<16>()?;
     if u128::from_le_bytes(*hash) != xxh3_128(content) {
         return None;
     }
-    let mut rest = Reader(content);
+    let mut rest = ByteReader(content);
     if rest.take(8)? != SNAPSHOT_MAGIC {
         return None;
     }
     let length = rest.u32()? as usize;
     rest.take(4)?;
-    let mut about = Reader(rest.take(length)?);
+    let mut about = ByteReader(rest.take(length)?);
     let mut chain = 0_u128;
     // 128 bits in groups of seven.
     for group in 0..19 {
@@ -448,29 +466,29 @@ fn snapshot_chain(bytes: &[u8]) -> Option<Chain> {
 }
 
 /// Parses numbers from a byte slice; none at its end.
-struct Reader<'a>(&'a [u8]);
+struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
         Some(taken)
     }
 
-    fn number<const N: usize>(&mut self) -> Option<[u8; N]> {
+    fn take_array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
     }
 
     fn u32(&mut self) -> Option<u32> {
-        self.number().map(u32::from_le_bytes)
+        self.take_array().map(u32::from_le_bytes)
     }
 
     fn u64(&mut self) -> Option<u64> {
-        self.number().map(u64::from_le_bytes)
+        self.take_array().map(u64::from_le_bytes)
     }
 
     fn u128(&mut self) -> Option<u128> {
-        self.number().map(u128::from_le_bytes)
+        self.take_array().map(u128::from_le_bytes)
     }
 
     fn position(&mut self) -> Option<Position> {

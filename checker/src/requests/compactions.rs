@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use tribunal_history::{Event, FaultKind, NemesisAction};
 
 use super::{History, revision_of};
-use crate::running::{Greatest, Least};
+use crate::running_extrema::{PrefixMax, SuffixMin};
 use crate::spec::etcd_kv::{Answer, Refusal, Request, Txn, TxnRet};
 
 /// A compaction request.
@@ -32,9 +32,9 @@ pub(super) struct Compaction {
 #[derive(Debug)]
 pub(crate) struct Compactions {
     /// By the sequence number of a response: all revisions before this one had been compacted by then.
-    done: Greatest,
+    done: PrefixMax,
     /// By the sequence number of a request: all revisions before this one may have been compacted after that.
-    begun: Greatest,
+    begun: PrefixMax,
 }
 
 impl Compactions {
@@ -54,7 +54,7 @@ impl Compactions {
             .iter()
             .filter(|refused| refused.reason == Some(Refusal::Compacted))
         {
-            done.extend(refused.txn.oldest().map(|oldest| (refused.end, oldest + 1)));
+            done.extend(refused.txn.oldest_revision().map(|oldest| (refused.end, oldest + 1)));
         }
         // The revision that a fault compacts is not recorded, but it existed when the fault took effect. Without
         // that proof, the compaction may still be in flight, and can be of any revision.
@@ -62,7 +62,7 @@ impl Compactions {
             .entries
             .iter()
             .filter_map(|one| Some((one.call, revision_of(one)?)));
-        let shown = Least::new(shown.collect());
+        let shown = SuffixMin::new(shown.collect());
         let mut by_step = BTreeMap::new();
         for event in history.events {
             let Event::Nemesis(event) = event else { continue };
@@ -76,31 +76,31 @@ impl Compactions {
             }
         }
         Self {
-            done: Greatest::new(done),
-            begun: Greatest::new(begun),
+            done: PrefixMax::new(done),
+            begun: PrefixMax::new(begun),
         }
     }
 
     /// Returns the revision before which everything had been compacted by a sequence number.
-    pub fn done_by(&self, seq: u64) -> u64 {
+    pub fn certainly_compacted_by(&self, seq: u64) -> u64 {
         self.done.before(seq).unwrap_or(0)
     }
 
     /// Returns the revision before which everything may have been compacted by a sequence number.
-    pub fn possible_by(&self, seq: u64) -> u64 {
+    pub fn possibly_compacted_by(&self, seq: u64) -> u64 {
         self.begun.before(seq).unwrap_or(0)
     }
 }
 
 impl History<'_> {
     /// Returns the first response that contradicts a compaction, with an explanation.
-    pub(super) fn against_compactions(&self, compactions: &Compactions) -> Option<(usize, String)> {
+    pub(super) fn find_compaction_violation(&self, compactions: &Compactions) -> Option<(usize, String)> {
         let reads = self.entries.iter().filter_map(|entry| {
             let txn = entry.op.txn()?;
             let ret = entry.response()?;
             // Requests that may see an earlier state have a call of 0, so they are never wrong here.
-            let compacted = compactions.done_by(entry.call);
-            let revision = oldest_read(txn, ret).filter(|revision| *revision < compacted)?;
+            let compacted = compactions.certainly_compacted_by(entry.call);
+            let revision = oldest_read_revision(txn, ret).filter(|revision| *revision < compacted)?;
             let why = format!(
                 "it reads revision {revision}, but all revisions before {compacted} had been compacted before \
                  the request was sent"
@@ -108,7 +108,7 @@ impl History<'_> {
             Some((entry.id, why))
         });
         let compacted = self.compactions.iter().enumerate().filter_map(|(index, one)| {
-            let why = self.against(one, &self.compactions[..index], compactions)?;
+            let why = self.explain_wrong_compaction(one, &self.compactions[..index], compactions)?;
             Some((one.id, why))
         });
         reads
@@ -117,21 +117,27 @@ impl History<'_> {
     }
 
     /// Explains why the response to a compaction is wrong; none if it may be right.
-    fn against(&self, one: &Compaction, earlier: &[Compaction], compactions: &Compactions) -> Option<String> {
+    fn explain_wrong_compaction(
+        &self,
+        one: &Compaction,
+        earlier: &[Compaction],
+        compactions: &Compactions,
+    ) -> Option<String> {
         let revision = one.revision;
         let end = one.end?;
-        let newest = self.newest_by(one.call);
+        let newest = self.newest_revision_before(one.call);
         match one.refusal {
-            Some(Refusal::Compacted) => {
-                (revision > compactions.possible_by(end)).then(|| format!("revision {revision} had not been compacted"))
-            }
+            Some(Refusal::Compacted) => (revision > compactions.possibly_compacted_by(end))
+                .then(|| format!("revision {revision} had not been compacted")),
             Some(Refusal::Future) => {
                 (revision <= newest).then(|| format!("revision {newest} already existed when the request was sent"))
             }
             Some(_) => None,
-            None if revision > self.possible_by(end) => Some(format!("revision {revision} did not exist yet")),
+            None if revision > self.max_possible_revision(end) => {
+                Some(format!("revision {revision} did not exist yet"))
+            }
             None if revision == 0 => None,
-            None if revision <= compactions.done_by(one.call) => Some(format!(
+            None if revision <= compactions.certainly_compacted_by(one.call) => Some(format!(
                 "revision {revision} had been compacted before the request was sent"
             )),
             None => {
@@ -150,10 +156,10 @@ impl History<'_> {
 }
 
 /// Returns the oldest revision that a transaction read explicitly.
-fn oldest_read(txn: &Txn, ret: &TxnRet) -> Option<u64> {
+fn oldest_read_revision(txn: &Txn, ret: &TxnRet) -> Option<u64> {
     let parts = txn.branch(ret.succeeded).iter().zip(&ret.answers);
     let read = parts.filter_map(|(request, answer)| match (request, answer) {
-        (Request::Txn(txn), Answer::Txn(ret)) => oldest_read(txn, ret),
+        (Request::Txn(txn), Answer::Txn(ret)) => oldest_read_revision(txn, ret),
         _ => request.revision(),
     });
     read.min()

@@ -7,7 +7,7 @@ use tribunal_history::Value;
 use tribunal_history::text::plural;
 
 use super::parse::Call;
-use crate::explain::if_any;
+use crate::explain::phrase_if_nonzero;
 use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
 
 /// Maximum number of keys that are shown of a response.
@@ -26,44 +26,47 @@ pub(super) fn label(function: &str, call: &Call) -> String {
     };
     let Some(ret) = ret else { return text };
     let branch = (!txn.compares.is_empty()).then(|| if ret.succeeded { "then" } else { "else" }.to_owned());
-    match branch.into_iter().chain(answers(ret)).join("; ") {
+    match branch.into_iter().chain(format_responses(ret)).join("; ") {
         said if said.is_empty() => text,
         said => format!("{text} → {said}"),
     }
 }
 
 /// Formats the responses that say anything. The branches of nested transactions are left out.
-fn answers(ret: &TxnRet) -> Vec<String> {
+fn format_responses(ret: &TxnRet) -> Vec<String> {
     let each = ret.answers.iter().flat_map(|answer| match answer {
-        Answer::Range { kvs, .. } if !kvs.is_empty() => vec![shown(kvs)],
+        Answer::Range { kvs, .. } if !kvs.is_empty() => vec![format_kvs(kvs)],
         Answer::Range { count, .. } => match count {
             None | Some(0) => vec!["nothing".to_owned()],
             Some(count) => vec![format!("{count}", count = plural(count, "key"))],
         },
-        Answer::Put { prev: Some(Some(kv)) } => vec![format!("was {}", plain(&kv.value.clone().unwrap_or_default()))],
+        Answer::Put { prev: Some(Some(kv)) } => vec![format!(
+            "was {}",
+            format_unquoted(&kv.value.clone().unwrap_or_default())
+        )],
         Answer::Put { .. } => Vec::new(),
         Answer::Delete { deleted, .. } => vec![format!("{deleted} deleted")],
-        Answer::Txn(ret) => answers(ret),
+        Answer::Txn(ret) => format_responses(ret),
     });
     each.collect()
 }
 
 /// Formats the keys of a response.
-fn shown(kvs: &[Kv]) -> String {
+fn format_kvs(kvs: &[Kv]) -> String {
     let mut shown = kvs.iter().take(SHOWN_MAX).map(|kv| match &kv.value {
-        Some(value) => format!("{} = {}", kv.key, plain(value)),
+        Some(value) => format!("{} = {}", kv.key, format_unquoted(value)),
         None => kv.key.to_string(),
     });
-    shown.join(", ") + &if_any(kvs.len().saturating_sub(SHOWN_MAX), |n| format!(" and {n} more"))
+    shown.join(", ") + &phrase_if_nonzero(kvs.len().saturating_sub(SHOWN_MAX), |n| format!(" and {n} more"))
 }
 
 /// Formats a value as it was sent. All values are strings here, so they need no quotes.
-fn plain(value: &Value) -> String {
+fn format_unquoted(value: &Value) -> String {
     value.as_text().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// Formats a key or a range of keys.
-fn keys(first: &Key, end: Option<&Key>) -> String {
+fn format_key_range(first: &Key, end: Option<&Key>) -> String {
     match end.map(Key::as_str) {
         None => first.to_string(),
         Some("\0") => format!("{first} and all later keys"),
@@ -73,7 +76,7 @@ fn keys(first: &Key, end: Option<&Key>) -> String {
 
 impl Display for Range {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "get {}", keys(&self.key, self.end.as_ref()))?;
+        write!(f, "get {}", format_key_range(&self.key, self.end.as_ref()))?;
         if self.revision > 0 {
             write!(f, " at revision {}", self.revision)?;
         }
@@ -93,7 +96,7 @@ impl Display for Select {
             Order::None | Order::Ascend => "ascending",
         };
         if self.order != Order::None || self.by.is_some() {
-            write!(f, ", {order} by {}", self.by.map_or("key", name))?;
+            write!(f, ", {order} by {}", self.by.map_or("key", target_name))?;
         }
         let names = ["min mod", "max mod", "min create", "max create"];
         for (name, bound) in names.iter().zip(self.bounds).filter(|(_, bound)| *bound != 0) {
@@ -113,12 +116,12 @@ impl Display for Request {
             Self::Range(range) => range.fmt(f),
             Self::Select(select) => select.fmt(f),
             Self::Put { key, value, lease } => {
-                write!(f, "put {key} = {}", plain(value))?;
+                write!(f, "put {key} = {}", format_unquoted(value))?;
                 with_lease(f, *lease)
             }
             Self::Edit { key, value, lease } => {
                 match value {
-                    Some(value) => write!(f, "put {key} = {}", plain(value))?,
+                    Some(value) => write!(f, "put {key} = {}", format_unquoted(value))?,
                     None => write!(f, "put {key}, keeping its value")?,
                 }
                 match lease {
@@ -126,7 +129,7 @@ impl Display for Request {
                     None => f.write_str(", keeping its lease"),
                 }
             }
-            Self::Delete { key, end } => write!(f, "delete {}", keys(key, end.as_ref())),
+            Self::Delete { key, end } => write!(f, "delete {}", format_key_range(key, end.as_ref())),
             Self::Txn(txn) => txn.fmt(f),
         }
     }
@@ -152,16 +155,16 @@ impl Display for Txn {
 
 impl Display for Compare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys = keys(&self.key, self.key.end.as_ref());
-        write!(f, "{} of {keys} {} ", name(self.target), self.is.sign())?;
+        let keys = format_key_range(&self.key, self.key.end.as_ref());
+        write!(f, "{} of {keys} {} ", target_name(self.target), self.is.symbol())?;
         match self.value.as_text() {
             Some("") => f.write_str("\"\""),
-            _ => plain(&self.value).fmt(f),
+            _ => format_unquoted(&self.value).fmt(f),
         }
     }
 }
 
-fn name(target: Target) -> &'static str {
+fn target_name(target: Target) -> &'static str {
     match target {
         Target::Version => "version",
         Target::Created => "create revision",

@@ -20,7 +20,7 @@
 
 mod compactions;
 mod label;
-mod lost;
+mod lost_writes;
 pub(crate) mod parse;
 mod sparse;
 
@@ -32,14 +32,14 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, seconds};
-use crate::linearizability::revision_order::{self, Conflict, RejectedRequest, Unchanged, Verdict};
+use crate::linearizability::revision_order::{self, Conflict, IsKeyUnchanged, RejectedRequest, Verdict};
 use crate::linearizability::{Entry, Partition};
-use crate::running::Greatest;
+use crate::running_extrema::PrefixMax;
 use crate::sensitivity::windows::{self, around};
 use crate::sensitivity::{Mutation, Sensitivity};
 use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 use compactions::Compaction;
 pub(crate) use compactions::Compactions;
 use parse::{Call, parse};
@@ -83,11 +83,11 @@ pub fn describe(operation: &Operation) -> Option<String> {
 /// Returns an error if the events contradict each other, if an operation is not of this specification, or if another
 /// model is requested.
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&[Consistency::Linearizable], SPECIFICATION, options)?;
+    ensure_supported_model(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let history = History::new(events, &operations, REQUESTS)?;
 
-    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Linearizable, &operations);
+    let counted = HistoryVerdict::from_counts(SPECIFICATION, Consistency::Linearizable, &operations);
     let indeterminate = counted.indeterminate;
     let failed = counted.failed;
     let reads = counted.operations - indeterminate - failed;
@@ -96,7 +96,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         _ => format!(
             "{reads} matched a sequential model of the API over {}; {failed} rejected without effect, \
              {indeterminate} indeterminate",
-            plural(history.newest_by(u64::MAX), "revision"),
+            plural(history.newest_revision_before(u64::MAX), "revision"),
             reads = plural(reads, "response"),
             failed = grouped(failed),
             indeterminate = grouped(indeterminate)
@@ -106,12 +106,12 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     let draw = |id| labelled(&operations[id], history.label(id));
     let finding = |anomaly: Anomaly| anomaly.finding(Consistency::Linearizable.name(), events, operations.len(), draw);
     let findings = decision.violation().cloned().map(finding).into_iter().collect();
-    let mut result = counted.found("revisions", reads, findings, passed);
+    let mut result = counted.conclude_from_findings("revisions", reads, findings, passed);
     result.findings.truncate(options.findings_max);
-    let writes = history.refused.iter().filter(|one| !one.txn.only_reads()).count() + history.changes.len();
+    let writes = history.refused.iter().filter(|one| !one.txn.is_read_only()).count() + history.changes.len();
     match decision {
         Decision::Unknown(why) => (result.outcome, result.detail) = (Outcome::Unknown, why),
-        Decision::Valid(_) if writes >= WRITES_MIN && history.newest_by(u64::MAX) == 1 => {
+        Decision::Valid(_) if writes >= WRITES_MIN && history.newest_revision_before(u64::MAX) == 1 => {
             let why = format!(
                 "no write request changed the store ({writes} sent), so only an empty store was tested",
                 writes = grouped(writes)
@@ -134,7 +134,10 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
     let is_violated = |window: &[Operation]| {
         let history = History::new(&[], window, REQUESTS)?;
         let entries = Partition::new(None, &history.entries).entries;
-        Ok(matches!(revision_order::forced(&entries), Some(Err(_))))
+        Ok(matches!(
+            revision_order::entries_in_revision_order(&entries),
+            Some(Err(_))
+        ))
     };
     let errors: [windows::Injection; 2] = [
         (Mutation::StaleRead, inject_stale_read),
@@ -196,7 +199,7 @@ fn refute_validation_error(txn: &Txn, message: &str) -> Option<&'static str> {
     let keeps_value = |request: &Request| matches!(request, Request::Edit { value: None, .. });
     let keeps_lease = |request: &Request| matches!(request, Request::Edit { lease: None, .. });
     match message.rsplit_once("etcdserver: ")?.1 {
-        "key is not provided" if txn.spans().iter().all(|(key, _)| !key.is_empty()) => {
+        "key is not provided" if txn.key_ranges().iter().all(|(key, _)| !key.is_empty()) => {
             Some("no key in the request is empty")
         }
         "value is provided" if !txn.has(keeps_value) => Some("the request does not set ignore_value"),
@@ -206,7 +209,7 @@ fn refute_validation_error(txn: &Txn, message: &str) -> Option<&'static str> {
 }
 
 /// A refused request on keys.
-struct RefusedTxn {
+struct RejectedTxn {
     id: usize,
     txn: Txn,
     /// The reason for the refusal, if it depends on keys.
@@ -224,10 +227,10 @@ pub(crate) struct History<'a> {
     pub entries: Vec<Entry<EtcdKv>>,
     /// The calls of those that may have changed the store, sorted.
     changes: Vec<u64>,
-    refused: Vec<RefusedTxn>,
+    refused: Vec<RejectedTxn>,
     compactions: Vec<Compaction>,
     /// By the sequence number of a response: the newest revision in any answer so far.
-    newest: Greatest,
+    newest: PrefixMax,
 }
 
 impl<'a> History<'a> {
@@ -241,7 +244,7 @@ impl<'a> History<'a> {
             entries: Vec::with_capacity(operations.len()),
             refused: Vec::new(),
             compactions: Vec::new(),
-            newest: Greatest::default(),
+            newest: PrefixMax::default(),
         };
         let mut newest = Vec::new();
         for (id, operation) in operations.iter().enumerate() {
@@ -256,7 +259,7 @@ impl<'a> History<'a> {
                 continue;
             };
             match request {
-                Call::Keys(txn, _) if is_refused => history.refused.push(RefusedTxn {
+                Call::Keys(txn, _) if is_refused => history.refused.push(RejectedTxn {
                     id,
                     txn,
                     reason: refusal,
@@ -286,7 +289,7 @@ impl<'a> History<'a> {
                 Call::Defragment => {}
             }
         }
-        history.newest = Greatest::new(newest);
+        history.newest = PrefixMax::new(newest);
         let changes = history.entries.iter().filter(|entry| !entry.class().is_read());
         history.changes = changes.map(|entry| entry.call).collect();
         history.changes.sort_unstable();
@@ -294,52 +297,52 @@ impl<'a> History<'a> {
     }
 
     /// Returns the newest revision in any answer before a sequence number.
-    fn newest_by(&self, seq: u64) -> u64 {
+    fn newest_revision_before(&self, seq: u64) -> u64 {
         self.newest.before(seq).unwrap_or(0).max(1)
     }
 
     /// Returns the newest revision that can have existed by a sequence number: each change sent so far creates at most
     /// one.
-    fn possible_by(&self, seq: u64) -> u64 {
+    fn max_possible_revision(&self, seq: u64) -> u64 {
         1 + self.changes.partition_point(|call| *call < seq) as u64
     }
 
     /// Checks the requests against the model. They must be all that changed the store.
-    pub fn decide(&self, unchanged: &Unchanged<'_>, options: &Options) -> Decision {
+    pub fn decide(&self, unchanged: &IsKeyUnchanged<'_>, options: &Options) -> Decision {
         let wrong = Decision::Violation;
-        if let Some(broken) = self.effect_of_refused() {
+        if let Some(broken) = self.find_effect_of_rejected_request() {
             return wrong(broken);
         }
-        let changes_twice = |entry: &&Entry<EtcdKv>| matches!(&entry.op, Op::Txn(txn) if txn.changes_twice());
+        let changes_twice = |entry: &&Entry<EtcdKv>| matches!(&entry.op, Op::Txn(txn) if txn.changes_key_twice());
         if let Some(entry) = self
             .entries
             .iter()
             .filter(changes_twice)
             .find(|entry| entry.is_required())
         {
-            return wrong(self.wrong_answer(
+            return wrong(self.wrong_response_violation(
                 entry.id,
                 "the request changes a key twice, so it should have been rejected",
             ));
         }
         let compactions = Compactions::of(self);
-        if let Some((id, why)) = self.against_compactions(&compactions) {
-            return wrong(self.wrong_answer(id, &why));
+        if let Some((id, why)) = self.find_compaction_violation(&compactions) {
+            return wrong(self.wrong_response_violation(id, &why));
         }
         let mut refused = Vec::new();
         for one in &self.refused {
             let cause = self.operations[one.id].cause.as_ref();
             if let Some(why) = cause.and_then(|cause| refute_validation_error(&one.txn, &cause.text)) {
-                return wrong(self.wrong_answer(one.id, why));
+                return wrong(self.wrong_response_violation(one.id, why));
             }
             let Some(reason) = one.reason else { continue };
             if reason == Refusal::Twice {
-                if !one.txn.changes_twice()
+                if !one.txn.changes_key_twice()
                     && !one
                         .txn
                         .has(|request| matches!(request, Request::Delete { end: Some(_), .. }))
                 {
-                    return wrong(self.wrong_answer(one.id, "the request does not change any key twice"));
+                    return wrong(self.wrong_response_violation(one.id, "the request does not change any key twice"));
                 }
                 continue;
             }
@@ -349,7 +352,7 @@ impl<'a> History<'a> {
                 reason,
                 call: one.call,
                 end: one.end,
-                compacted: compactions.possible_by(one.end),
+                compacted: compactions.possibly_compacted_by(one.end),
                 first: 0,
                 last: 0,
             });
@@ -361,10 +364,10 @@ impl<'a> History<'a> {
         let entries: Vec<&Entry<EtcdKv>> = indexes.iter().map(|index| &self.entries[*index]).collect();
         let is_said = options.steps != Options::default().steps;
         let steps = if is_said { options.steps } else { STEPS };
-        let (verdict, why) = revision_order::decide_with(&entries, &mut refused, unchanged, true, steps);
+        let (verdict, why) = revision_order::decide_with_rejections(&entries, &mut refused, unchanged, true, steps);
         match verdict {
             Verdict::Linearizable(order) => Decision::Valid(order.iter().map(|at| indexes[*at as usize]).collect()),
-            Verdict::Conflict(conflict) => wrong(self.name(conflict, &entries, &refused, why)),
+            Verdict::Conflict(conflict) => wrong(self.classify_conflict(conflict, &entries, &refused, why)),
             Verdict::TooHard { steps, revision } => Decision::Unknown(format!(
                 "could not determine within {steps} which indeterminate request created revision {revision}; \
                  raise --check-steps",
@@ -377,15 +380,15 @@ impl<'a> History<'a> {
     }
 
     /// Returns the most specific anomaly that explains a conflict among `entries`.
-    fn name(
+    fn classify_conflict(
         &self,
         conflict: Conflict,
         entries: &[&Entry<EtcdKv>],
         refused: &[RejectedRequest<'_>],
         why: Option<String>,
     ) -> Anomaly {
-        let named = self.lost_write().or_else(|| self.executed_twice());
-        named.unwrap_or_else(|| self.broken(conflict, entries, refused, why))
+        let named = self.lost_write().or_else(|| self.find_duplicate_execution());
+        named.unwrap_or_else(|| self.explain_conflict(conflict, entries, refused, why))
     }
 
     /// Returns the request that put each value; none if several did.
@@ -393,7 +396,7 @@ impl<'a> History<'a> {
         let mut writers: BTreeMap<&str, Option<usize>> = BTreeMap::new();
         let entries = self.entries.iter().filter_map(|one| Some((one.id, one.op.txn()?)));
         for (id, txn) in entries.chain(self.refused.iter().map(|refused| (refused.id, &refused.txn))) {
-            txn.each(&mut |request| {
+            txn.for_each_request(&mut |request| {
                 if let Some((_, Some(value))) = request.put() {
                     let writer = writers.entry(value.as_text().unwrap_or_default()).or_insert(Some(id));
                     *writer = writer.filter(|writer| *writer == id);
@@ -404,11 +407,11 @@ impl<'a> History<'a> {
     }
 
     /// Returns the keys in all responses, each with the index of its operation, in the order of the responses.
-    fn shown(&self) -> Vec<(usize, &Kv)> {
+    fn returned_kvs(&self) -> Vec<(usize, &Kv)> {
         let mut shown = Vec::new();
         for entry in &self.entries {
             if let Some(ret) = entry.response() {
-                each(ret, &mut |kv| shown.push((entry.id, kv)));
+                for_each_kv(ret, &mut |kv| shown.push((entry.id, kv)));
             }
         }
         shown.sort_by_key(|(id, _)| self.operations[*id].completed);
@@ -416,10 +419,10 @@ impl<'a> History<'a> {
     }
 
     /// Finds the first value in a response that no request wrote, or only a refused one.
-    fn effect_of_refused(&self) -> Option<Anomaly> {
+    fn find_effect_of_rejected_request(&self) -> Option<Anomaly> {
         let writers = self.writers();
         let refused: BTreeSet<usize> = self.refused.iter().map(|refused| refused.id).collect();
-        let shown = self.shown().into_iter();
+        let shown = self.returned_kvs().into_iter();
         let mut values = shown.filter_map(|(id, kv)| Some((id, kv, kv.value.as_ref()?.as_text()?)));
         let is_wrong = |value: &str| {
             writers
@@ -445,12 +448,12 @@ impl<'a> History<'a> {
     }
 
     /// Finds a value that a single request put and that appears with two revisions, although no request kept it.
-    fn executed_twice(&self) -> Option<Anomaly> {
+    fn find_duplicate_execution(&self) -> Option<Anomaly> {
         let writers = self.writers();
         let mut kept: BTreeSet<&Key> = BTreeSet::new();
         for entry in &self.entries {
             let Op::Txn(txn) = &entry.op else { continue };
-            txn.each(&mut |request| {
+            txn.for_each_request(&mut |request| {
                 if let Request::Edit { key, value: None, .. } = request {
                     kept.insert(key);
                 }
@@ -458,7 +461,7 @@ impl<'a> History<'a> {
         }
         // The first revision of each request and key, with the operation that shows it.
         let mut seen: BTreeMap<(usize, &Key), (u64, usize)> = BTreeMap::new();
-        for (reader, kv) in self.shown() {
+        for (reader, kv) in self.returned_kvs() {
             let writer = kv.value.as_ref().and_then(|value| *writers.get(value.as_text()?)?);
             let (Some(writer), Some(modified)) = (writer, kv.modified) else {
                 continue;
@@ -473,7 +476,7 @@ impl<'a> History<'a> {
                 .entry((writer, &kv.key))
                 .or_insert((own.unwrap_or(modified), reader));
             if first.0 != modified {
-                let request = self.request(writer);
+                let request = self.describe_request(writer);
                 let early = first.0.min(modified);
                 let late = first.0.max(modified);
                 let sentence = format!("The request {request} took effect twice, at revisions {early} and {late}.");
@@ -485,14 +488,14 @@ impl<'a> History<'a> {
     }
 
     /// Describes a request without its response, for people.
-    fn request(&self, id: usize) -> String {
+    fn describe_request(&self, id: usize) -> String {
         let mut operation = self.operations[id].clone();
         operation.ending = Ending::Info;
         (self.format.describe)(&operation)
     }
 
     /// Explains a contradiction to the order of revisions.
-    fn broken(
+    fn explain_conflict(
         &self,
         conflict: Conflict,
         entries: &[&Entry<EtcdKv>],
@@ -512,7 +515,7 @@ impl<'a> History<'a> {
                 Anomaly::new(AnomalyClass::RevisionContract, [id(one), id(other)], sentence)
             }
             Conflict::Backwards { first, second } => {
-                let answer = self.event(id(second), "responded to");
+                let answer = self.describe_completion(id(second), "responded to");
                 let node = operation(first).node;
                 let sentence = format!(
                     "{answer} with revision {}, although {node} had returned revision {} before the request was \
@@ -533,7 +536,7 @@ impl<'a> History<'a> {
             }
             Conflict::Contents { entry } => {
                 let why = why.unwrap_or_else(|| "the result does not match the writes up to that revision".to_owned());
-                self.wrong_answer(id(entry), &why)
+                self.wrong_response_violation(id(entry), &why)
             }
             Conflict::Refused { refusal } => {
                 let refused = &refused[refusal as usize];
@@ -541,24 +544,27 @@ impl<'a> History<'a> {
                     Refusal::Compacted => "the requested revision had not been compacted".to_owned(),
                     Refusal::Future => format!(
                         "revision {} already existed when the request was sent",
-                        self.newest_by(refused.call)
+                        self.newest_revision_before(refused.call)
                     ),
                     Refusal::NoKey => "the key existed the whole time".to_owned(),
                     Refusal::NoLease => "the request does not refer to a lease".to_owned(),
                     Refusal::Twice => "the request does not change any key twice".to_owned(),
                 };
-                self.wrong_answer(refused.id, &why)
+                self.wrong_response_violation(refused.id, &why)
             }
         }
     }
 
     /// Returns the violation of a wrong response or refusal.
-    fn wrong_answer(&self, id: usize, why: &str) -> Anomaly {
+    fn wrong_response_violation(&self, id: usize, why: &str) -> Anomaly {
         let operation = &self.operations[id];
         let answer = match (operation.ending, operation.revision) {
             (Ending::Fail, _) => self.refusal(id),
-            (_, Some(revision)) => format!("{} with revision {revision}", self.event(id, "responded to")),
-            (_, None) => self.event(id, "responded to"),
+            (_, Some(revision)) => format!(
+                "{} with revision {revision}",
+                self.describe_completion(id, "responded to")
+            ),
+            (_, None) => self.describe_completion(id, "responded to"),
         };
         let sentence = format!("{answer}. This response is wrong, because {why}.");
         Anomaly::new(AnomalyClass::WrongAnswer, [id], sentence)
@@ -567,11 +573,11 @@ impl<'a> History<'a> {
     /// Describes a refusal for people.
     fn refusal(&self, id: usize) -> String {
         let cause = self.operations[id].cause.as_ref().map_or("", |cause| &cause.text);
-        format!("{} ({cause})", self.event(id, "rejected"))
+        format!("{} ({cause})", self.describe_completion(id, "rejected"))
     }
 
     /// Describes the end of a request: `n1 rejected put k1 = 17 at 0.003 s`.
-    fn event(&self, id: usize, verb: &str) -> String {
+    fn describe_completion(&self, id: usize, verb: &str) -> String {
         let at = seconds(self.operations[id].completed_ns.unwrap_or_default());
         format!("{} {verb} {} at {at}", self.operations[id].node, self.label(id))
     }
@@ -587,13 +593,13 @@ pub(crate) fn revision_of(entry: &Entry<EtcdKv>) -> Option<u64> {
 }
 
 /// Calls `see` with each key in a response.
-fn each<'a>(ret: &'a TxnRet, see: &mut dyn FnMut(&'a Kv)) {
+fn for_each_kv<'a>(ret: &'a TxnRet, see: &mut dyn FnMut(&'a Kv)) {
     for answer in &ret.answers {
         match answer {
             Answer::Range { kvs, .. } => kvs.iter().for_each(&mut *see),
             Answer::Put { prev } => prev.iter().flatten().for_each(&mut *see),
             Answer::Delete { prev, .. } => prev.iter().flatten().for_each(&mut *see),
-            Answer::Txn(ret) => each(ret, see),
+            Answer::Txn(ret) => for_each_kv(ret, see),
         }
     }
 }

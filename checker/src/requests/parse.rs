@@ -4,7 +4,7 @@
 use tribunal_history::{Ending, Operation, Value};
 
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Few, Key, Keys, Kv, Order, Range, Request, Ret, Select};
-use crate::spec::etcd_kv::{Target, Txn, TxnRet, shown};
+use crate::spec::etcd_kv::{Target, Txn, TxnRet, range_response};
 use crate::spec::fields::{list, text};
 use crate::spec::{Fields, ParseOperation};
 
@@ -38,8 +38,8 @@ pub(crate) fn parse(specification: &'static str, operation: &Operation) -> Resul
         return Ok(Call::Keys(txn, None));
     }
     let answered = match operation.function.as_str() {
-        "txn" => txn_answer(&txn, &operation.input, &operation.output),
-        _ => answer(&txn.then[0], &operation.input, &operation.output).map(|answer| TxnRet::one(true, answer)),
+        "txn" => parse_txn_response(&txn, &operation.input, &operation.output),
+        _ => parse_response(&txn.then[0], &operation.input, &operation.output).map(|answer| TxnRet::one(true, answer)),
     };
     let answered =
         answered.ok_or_else(|| fields.wrong_output("a response in the format of the `requests` workload"))?;
@@ -97,23 +97,23 @@ impl Call {
 pub(crate) fn read(function: &str, input: &Value) -> Option<Call> {
     let Value::Map(_) = input else { return None };
     Some(match function {
-        "txn" => Call::Keys(txn(input, DEPTH_MAX)?, None),
-        "compact" => Call::Compact(number(input, "revision")?),
+        "txn" => Call::Keys(parse_txn(input, DEPTH_MAX)?, None),
+        "compact" => Call::Compact(number_field(input, "revision")?),
         "defragment" => Call::Defragment,
-        _ => Call::Keys(Txn::one(request(function, input, 0)?), None),
+        _ => Call::Keys(Txn::one(parse_request(function, input, 0)?), None),
     })
 }
 
-fn request(function: &str, input: &Value, depth: usize) -> Option<Request> {
+fn parse_request(function: &str, input: &Value, depth: usize) -> Option<Request> {
     Some(match function {
         "range" => Request::Select(Box::new(Select {
             range: Range {
                 key: text(input, "key")?.into(),
-                end: end(input)?,
-                revision: number(input, "revision")?,
-                limit: number(input, "limit")?,
-                count_only: flag(input, "count_only")?,
-                serializable: flag(input, "serializable")?,
+                end: parse_range_end(input)?,
+                revision: number_field(input, "revision")?,
+                limit: number_field(input, "limit")?,
+                count_only: bool_field(input, "count_only")?,
+                serializable: bool_field(input, "serializable")?,
             },
             order: match text(input, "order")? {
                 "" | "none" => Order::None,
@@ -125,19 +125,19 @@ fn request(function: &str, input: &Value, depth: usize) -> Option<Request> {
                 "" | "key" => None,
                 name => Some(Target::named(name)?),
             },
-            keys_only: flag(input, "keys_only")?,
+            keys_only: bool_field(input, "keys_only")?,
             bounds: [
-                number(input, "min_mod")?,
-                number(input, "max_mod")?,
-                number(input, "min_create")?,
-                number(input, "max_create")?,
+                number_field(input, "min_mod")?,
+                number_field(input, "max_mod")?,
+                number_field(input, "min_create")?,
+                number_field(input, "max_create")?,
             ],
         })),
         "put" => {
             let key = text(input, "key")?.into();
             let value = Value::from(text(input, "value")?);
             let lease = input.get("lease").map_or(Some(0), Value::as_int)?;
-            match (flag(input, "ignore_value")?, flag(input, "ignore_lease")?) {
+            match (bool_field(input, "ignore_value")?, bool_field(input, "ignore_lease")?) {
                 (false, false) if lease == 0 => Request::Put { key, value, lease },
                 (keeps_value, keeps_lease) => Request::Edit {
                     key,
@@ -148,33 +148,38 @@ fn request(function: &str, input: &Value, depth: usize) -> Option<Request> {
         }
         "delete" => Request::Delete {
             key: text(input, "key")?.into(),
-            end: end(input)?,
+            end: parse_range_end(input)?,
         },
-        "txn" => Request::Txn(Box::new(txn(input, depth)?)),
+        "txn" => Request::Txn(Box::new(parse_txn(input, depth)?)),
         _ => return None,
     })
 }
 
-fn txn(input: &Value, depth: usize) -> Option<Txn> {
+fn parse_txn(input: &Value, depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
     let branch = |name| -> Option<Few<Request>> {
-        let part = |operation| named(operation).and_then(|(function, input)| request(function, input, depth));
+        let part = |operation| {
+            function_and_input(operation).and_then(|(function, input)| parse_request(function, input, depth))
+        };
         list(input.get(name)?)?.iter().map(part).collect()
     };
     Some(Txn {
-        compares: list(input.get("if")?)?.iter().map(compare).collect::<Option<_>>()?,
+        compares: list(input.get("if")?)?
+            .iter()
+            .map(parse_compare)
+            .collect::<Option<_>>()?,
         then: branch("then")?,
         otherwise: branch("else")?,
     })
 }
 
-fn compare(input: &Value) -> Option<Compare> {
+fn parse_compare(input: &Value) -> Option<Compare> {
     let target = Target::named(text(input, "of")?)?;
     let to = input.get("to")?;
     Some(Compare {
         key: Keys {
             first: text(input, "key")?.into(),
-            end: end(input)?,
+            end: parse_range_end(input)?,
         },
         target,
         is: Comparison::named(text(input, "is")?)?,
@@ -187,57 +192,57 @@ fn compare(input: &Value) -> Option<Compare> {
 }
 
 /// Returns the function and the input of a request in a transaction.
-pub(crate) fn named(operation: &Value) -> Option<(&str, &Value)> {
+pub(crate) fn function_and_input(operation: &Value) -> Option<(&str, &Value)> {
     match operation {
         Value::Map(fields) => fields.iter().next(),
         _ => None,
     }
 }
 
-fn end(input: &Value) -> Option<Option<Key>> {
+fn parse_range_end(input: &Value) -> Option<Option<Key>> {
     text(input, "end").map(|end| Some(end).filter(|end| !end.is_empty()).map(Key::from))
 }
 
 /// Returns the number in a field; 0 if it is absent or negative.
-fn number(input: &Value, name: &str) -> Option<u64> {
+fn number_field(input: &Value, name: &str) -> Option<u64> {
     let number = input.get(name).map_or(Some(0), Value::as_int)?;
     Some(u64::try_from(number).unwrap_or(0))
 }
 
-fn flag(input: &Value, name: &str) -> Option<bool> {
+fn bool_field(input: &Value, name: &str) -> Option<bool> {
     input.get(name).map_or(Some(false), Value::as_bool)
 }
 
-fn txn_answer(txn: &Txn, input: &Value, output: &Value) -> Option<TxnRet> {
+fn parse_txn_response(txn: &Txn, input: &Value, output: &Value) -> Option<TxnRet> {
     let succeeded = output.get("succeeded")?.as_bool()?;
     let inputs = list(input.get(if succeeded { "then" } else { "else" })?)?;
     let parts = txn.branch(succeeded);
     let outputs = list(output.get("answers")?)?;
     let parts_of = parts.iter().zip(inputs).zip(outputs);
-    let answers = parts_of.map(|((part, input), output)| answer(part, named(input)?.1, output));
+    let answers = parts_of.map(|((part, input), output)| parse_response(part, function_and_input(input)?.1, output));
     (parts.len() == outputs.len()).then_some(TxnRet {
         succeeded,
         answers: answers.collect::<Option<_>>()?,
     })
 }
 
-fn answer(request: &Request, input: &Value, output: &Value) -> Option<Answer> {
+fn parse_response(request: &Request, input: &Value, output: &Value) -> Option<Answer> {
     // Unless requested, a response does not hold the previous key, so its absence says nothing.
-    let tells_before = flag(input, "prev")?;
+    let tells_before = bool_field(input, "prev")?;
     Some(match request {
         Request::Put { .. } | Request::Edit { .. } => Answer::Put {
             prev: match output {
                 Value::Null => tells_before.then_some(None),
-                prev => Some(Some(kv(prev)?)),
+                prev => Some(Some(parse_kv(prev)?)),
             },
         },
         Request::Delete { .. } => Answer::Delete {
-            deleted: number(output, "deleted")?,
-            prev: Some(kvs(output.get("prev")?)?).filter(|prev| tells_before || !prev.is_empty()),
+            deleted: number_field(output, "deleted")?,
+            prev: Some(parse_kvs(output.get("prev")?)?).filter(|prev| tells_before || !prev.is_empty()),
         },
-        Request::Txn(txn) => Answer::Txn(Box::new(txn_answer(txn, input, output)?)),
+        Request::Txn(txn) => Answer::Txn(Box::new(parse_txn_response(txn, input, output)?)),
         Request::Range(_) | Request::Select(_) => {
-            let mut kvs = kvs(output.get("kvs")?)?;
+            let mut kvs = parse_kvs(output.get("kvs")?)?;
             if matches!(request, Request::Select(select) if select.keys_only) {
                 for kv in &mut kvs {
                     kv.value = None;
@@ -245,16 +250,16 @@ fn answer(request: &Request, input: &Value, output: &Value) -> Option<Answer> {
                     kv.lease = kv.lease.filter(|lease| *lease != 0);
                 }
             }
-            shown(kvs, number(output, "count")?, flag(output, "more")?)
+            range_response(kvs, number_field(output, "count")?, bool_field(output, "more")?)
         }
     })
 }
 
-fn kvs(value: &Value) -> Option<Few<Kv>> {
-    list(value)?.iter().map(kv).collect()
+fn parse_kvs(value: &Value) -> Option<Few<Kv>> {
+    list(value)?.iter().map(parse_kv).collect()
 }
 
-fn kv(value: &Value) -> Option<Kv> {
+fn parse_kv(value: &Value) -> Option<Kv> {
     let [key, value, create, modified, version, lease] = list(value)? else {
         return None;
     };

@@ -37,20 +37,20 @@ struct LastKnownState<'a> {
 impl History<'_> {
     /// Returns the first violation among these requests. Without revisions, only unwritten values are found.
     pub fn decide_sparse(&self) -> Option<Anomaly> {
-        if let Some(anomaly) = self.effect_of_refused() {
+        if let Some(anomaly) = self.find_effect_of_rejected_request() {
             return Some(anomaly);
         }
         let entries = Partition::new(None, &self.entries).entries;
-        let (conflict, why) = match revision_order::forced(&entries)? {
+        let (conflict, why) = match revision_order::entries_in_revision_order(&entries)? {
             Ok(order) => self.replay(&entries, &order)?,
             Err(conflict) => (conflict, None),
         };
-        Some(self.name(conflict, &entries, &[], why))
+        Some(self.classify_conflict(conflict, &entries, &[], why))
     }
 
     /// Returns the first response that differs from the model's, with the reason.
     fn replay(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> Option<(Conflict, Option<String>)> {
-        let mut hidden = self.hidden_changes(entries, order).into_iter().peekable();
+        let mut hidden = self.unacknowledged_changes(entries, order).into_iter().peekable();
         let mut state = EtcdKv::default();
         for &index in order {
             let entry = entries[index as usize];
@@ -71,11 +71,11 @@ impl History<'_> {
 
     /// Returns the unacknowledged changes that reads show, by revision. A change that fits no gap is left out,
     /// so the replay fails at the read that needs it.
-    fn hidden_changes(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> BTreeMap<u64, Op> {
+    fn unacknowledged_changes(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> BTreeMap<u64, Op> {
         // The indeterminate puts of each key, in order of call.
         let mut unused: BTreeMap<&Key, Vec<&Entry<EtcdKv>>> = BTreeMap::new();
         for entry in entries.iter().filter(|entry| !entry.is_required()) {
-            if let Some((key, ..)) = put(entry) {
+            if let Some((key, ..)) = as_put(entry) {
                 unused.entry(key).or_default().push(entry);
             }
         }
@@ -84,12 +84,12 @@ impl History<'_> {
         let mut taken = BTreeSet::new();
         for entry in order.iter().map(|index| entries[*index as usize]) {
             let revision = revision_of(entry).unwrap_or_default();
-            if let Some((key, value, lease)) = put(entry) {
+            if let Some((key, value, lease)) = as_put(entry) {
                 let value = Some(value);
                 keys.insert(key, LastKnownState { value, lease, revision });
                 taken.insert(revision);
             }
-            let Some((key, exists, shown)) = read(entry) else {
+            let Some((key, exists, shown)) = as_read(entry) else {
                 continue;
             };
             let known = keys.entry(key).or_default();
@@ -101,13 +101,14 @@ impl History<'_> {
                 needed.push(UnacknowledgedChange { op, first, last });
             } else if exists && (known.value.is_none() || shown.is_some() && shown != known.value) {
                 let writers = unused.entry(key).or_default();
-                let fits = |writer: &&Entry<EtcdKv>| shown.is_none() || put(writer).map(|(_, value, _)| value) == shown;
+                let fits =
+                    |writer: &&Entry<EtcdKv>| shown.is_none() || as_put(writer).map(|(_, value, _)| value) == shown;
                 let Some(writer) = writers.iter().position(fits).map(|index| writers.remove(index)) else {
                     continue;
                 };
-                (known.value, known.lease) = put(writer).map_or((None, 0), |(_, value, lease)| (Some(value), lease));
+                (known.value, known.lease) = as_put(writer).map_or((None, 0), |(_, value, lease)| (Some(value), lease));
                 let op = writer.op.clone();
-                let first = first.max(self.newest_by(writer.call) + 1);
+                let first = first.max(self.newest_revision_before(writer.call) + 1);
                 needed.push(UnacknowledgedChange { op, first, last });
             }
         }
@@ -121,7 +122,7 @@ impl History<'_> {
 }
 
 /// Returns the key, the value and the lease of a put.
-fn put(entry: &Entry<EtcdKv>) -> Option<(&Key, &Value, i64)> {
+fn as_put(entry: &Entry<EtcdKv>) -> Option<(&Key, &Value, i64)> {
     match entry.op.txn()?.then.first()? {
         Request::Put { key, value, lease } => Some((key, value, *lease)),
         _ => None,
@@ -129,10 +130,10 @@ fn put(entry: &Entry<EtcdKv>) -> Option<(&Key, &Value, i64)> {
 }
 
 /// Returns the key of a read, whether it existed, and its value if that was recorded.
-fn read(entry: &Entry<EtcdKv>) -> Option<(&Key, bool, Option<&Value>)> {
+fn as_read(entry: &Entry<EtcdKv>) -> Option<(&Key, bool, Option<&Value>)> {
     let range = entry.op.txn()?.then.first()?.range()?;
     let answer = entry.response()?.answers.first()?;
-    let kv = answer.shown().first();
+    let kv = answer.kvs().first();
     let exists = if range.count_only {
         answer.count()? > 0
     } else {

@@ -26,13 +26,13 @@ fn history(steps: &[(&str, &str, &str, &str)]) -> Vec<Event> {
         .collect()
 }
 
-fn checked(steps: &[(&str, &str, &str, &str)]) -> HistoryVerdict {
+fn check_history(steps: &[(&str, &str, &str, &str)]) -> HistoryVerdict {
     check(&history(steps), &Options::default()).expect("a history of requests")
 }
 
 /// Returns the class and the sentence of the first finding.
-fn found(steps: &[(&str, &str, &str, &str)]) -> (AnomalyClass, String) {
-    let verdict = checked(steps);
+fn first_finding(steps: &[(&str, &str, &str, &str)]) -> (AnomalyClass, String) {
+    let verdict = check_history(steps);
     assert_eq!(verdict.outcome, Outcome::Fail, "{}", verdict.detail);
     let finding = &verdict.findings[0];
     (finding.class, finding.sentence.clone())
@@ -43,8 +43,8 @@ const FUTURE: &str = r#""fail","cause":{"code":"bad-revision","text":"OUT_OF_RAN
 const COMPACTED: &str = r#""fail","cause":{"code":"bad-revision","text":"OUT_OF_RANGE: etcdserver: mvcc: required revision has been compacted"}"#;
 
 #[test]
-fn right_answers_of_every_kind_pass() {
-    let verdict = checked(&[
+fn correct_responses_of_every_kind_pass() {
+    let verdict = check_history(&[
         PUT,
         (
             "n2",
@@ -87,8 +87,8 @@ fn right_answers_of_every_kind_pass() {
 }
 
 #[test]
-fn a_refused_request_that_took_effect_is_named_with_who_shows_it() {
-    let (class, sentence) = found(&[
+fn reports_rejected_request_that_took_effect_and_its_observer() {
+    let (class, sentence) = first_finding(&[
         PUT,
         (
             "n1",
@@ -118,8 +118,8 @@ fn a_refused_request_that_took_effect_is_named_with_who_shows_it() {
 }
 
 #[test]
-fn a_compacted_revision_that_is_answered_from_what_is_left_is_wrong() {
-    let (class, sentence) = found(&[
+fn detects_successful_read_of_compacted_revision() {
+    let (class, sentence) = first_finding(&[
         PUT,
         ("n1", "put", r#"{"key":"k1","value":"2"}"#, r#""ok","revision":3"#),
         ("n1", "compact", r#"{"revision":3}"#, r#""ok""#),
@@ -138,9 +138,9 @@ fn a_compacted_revision_that_is_answered_from_what_is_left_is_wrong() {
 }
 
 #[test]
-fn wrong_answers_say_what_would_have_been_right() {
+fn wrong_response_finding_includes_expected_response() {
     let wrong = |function: &'static str, input: &'static str, end: &'static str| {
-        let (class, sentence) = found(&[PUT, ("n2", function, input, end)]);
+        let (class, sentence) = first_finding(&[PUT, ("n2", function, input, end)]);
         assert_eq!(class, AnomalyClass::WrongAnswer, "{sentence}");
         sentence
     };
@@ -178,9 +178,9 @@ fn wrong_answers_say_what_would_have_been_right() {
 }
 
 #[test]
-fn revisions_are_given_once_and_never_go_back() {
+fn revisions_must_be_unique_and_monotonic() {
     let twice = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":2"#);
-    let (class, sentence) = found(&[PUT, twice]);
+    let (class, sentence) = first_finding(&[PUT, twice]);
     assert_eq!(class, AnomalyClass::RevisionContract);
     assert!(
         sentence.starts_with("Revision 2 was assigned twice: n1 assigned it to put k1 = 1"),
@@ -192,16 +192,16 @@ fn revisions_are_given_once_and_never_go_back() {
         r#"{"key":"k1"}"#,
         r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
     );
-    assert_eq!(found(&[PUT, old]).0, AnomalyClass::StaleRead);
+    assert_eq!(first_finding(&[PUT, old]).0, AnomalyClass::StaleRead);
     let old = (
         "n2",
         "range",
         r#"{"key":"k1","serializable":true}"#,
         r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
     );
-    assert_eq!(checked(&[PUT, old]).outcome, Outcome::Pass, "it may be old");
+    assert_eq!(check_history(&[PUT, old]).outcome, Outcome::Pass, "it may be old");
     let gap = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":4"#);
-    let (class, sentence) = found(&[PUT, gap]);
+    let (class, sentence) = first_finding(&[PUT, gap]);
     assert!(
         class == AnomalyClass::RevisionContract && sentence.contains("No request created revision 3"),
         "{sentence}"
@@ -211,19 +211,20 @@ fn revisions_are_given_once_and_never_go_back() {
 /// An indeterminate request fills a gap: at its exact position if its value was seen, and otherwise by leaving its keys
 /// open.
 #[test]
-fn a_revision_without_an_answer_is_that_of_an_indeterminate_request() {
+fn revision_gap_must_be_explained_by_indeterminate_request() {
     let lost = ("n1", "put", r#"{"key":"k1","value":"5"}"#, r#""info""#);
     let after = |value: &str| format!(r#""ok","revision":4,"output":{{"kvs":[["k1","{value}",2,3,2,0]],"count":1}}"#);
     let next = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":4"#);
-    let read = |end: String| checked(&[PUT, lost, next, ("n3", "range", r#"{"key":"k1"}"#, end.as_str())]).outcome;
+    let read =
+        |end: String| check_history(&[PUT, lost, next, ("n3", "range", r#"{"key":"k1"}"#, end.as_str())]).outcome;
     assert_eq!(read(after("5")), Outcome::Pass);
     assert_eq!(read(after("1")), Outcome::Fail, "that is not what the request wrote");
     assert_eq!(
-        checked(&[PUT, lost, next]).outcome,
+        check_history(&[PUT, lost, next]).outcome,
         Outcome::Pass,
         "the key was never read"
     );
-    assert_eq!(checked(&[PUT, lost]).outcome, Outcome::Pass, "it never happened");
+    assert_eq!(check_history(&[PUT, lost]).outcome, Outcome::Pass, "it never happened");
 }
 
 /// A request keeps the value that an indeterminate one put, so the value is of the first and its mod revision of the
@@ -231,9 +232,9 @@ fn a_revision_without_an_answer_is_that_of_an_indeterminate_request() {
 /// Two requests may have made revision 3, and the search begins with the first. But only after the second does the third
 /// one put what is read.
 #[test]
-fn one_lost_request_may_decide_what_a_later_one_does() {
+fn indeterminate_request_may_determine_effect_of_later_one() {
     const LOST: &str = r#""info","cause":{"code":"timeout","text":"no answer"}"#;
-    let verdict = checked(&[
+    let verdict = check_history(&[
         PUT,
         ("n1", "put", r#"{"key":"k1","value":"3"}"#, LOST),
         ("n1", "put", r#"{"key":"k1","value":"9"}"#, LOST),
@@ -255,7 +256,7 @@ fn one_lost_request_may_decide_what_a_later_one_does() {
 }
 
 #[test]
-fn a_value_that_was_kept_says_nothing_of_when_it_was_put() {
+fn put_that_keeps_value_may_change_its_revision() {
     let lost = ("n1", "put", r#"{"key":"k1","value":"5"}"#, r#""info""#);
     let kept = (
         "n2",
@@ -269,14 +270,14 @@ fn a_value_that_was_kept_says_nothing_of_when_it_was_put() {
         r#"{"key":"k1"}"#,
         r#""ok","revision":4,"output":{"kvs":[["k1","5",2,4,3,0]],"count":1}"#,
     );
-    assert_eq!(checked(&[PUT, lost, kept, read]).outcome, Outcome::Pass);
+    assert_eq!(check_history(&[PUT, lost, kept, read]).outcome, Outcome::Pass);
 }
 
 #[test]
 fn a_write_that_leaves_no_trace_is_a_lost_write() {
     let empty = |end| ("n2", "range", r#"{"key":"k1"}"#, end);
     let reused = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":2"#);
-    let (class, sentence) = found(&[PUT, reused, empty(r#""ok","revision":2,"output":{"kvs":[],"count":0}"#)]);
+    let (class, sentence) = first_finding(&[PUT, reused, empty(r#""ok","revision":2,"output":{"kvs":[],"count":0}"#)]);
     assert_eq!(class, AnomalyClass::LostWrite, "{sentence}");
 
     let absent = empty(r#""ok","revision":1,"output":{"kvs":[],"count":0}"#);
@@ -292,7 +293,7 @@ fn a_write_that_leaves_no_trace_is_a_lost_write() {
 }
 
 #[test]
-fn a_store_that_accepts_no_write_was_not_tested() {
+fn history_without_successful_writes_is_untested() {
     let refused = r#""fail","cause":{"code":"not-connected","text":"connection refused"}"#;
     let mut steps = vec![("n1", "put", r#"{"key":"k1","value":"1"}"#, refused); WRITES_MIN];
     steps.push((
@@ -301,7 +302,7 @@ fn a_store_that_accepts_no_write_was_not_tested() {
         r#"{"key":"k1"}"#,
         r#""ok","revision":1,"output":{"kvs":[],"count":0}"#,
     ));
-    assert_eq!(checked(&steps).outcome, Outcome::Vacuous);
+    assert_eq!(check_history(&steps).outcome, Outcome::Vacuous);
 }
 
 #[test]
@@ -312,10 +313,10 @@ fn a_validation_error_must_apply_to_the_request() {
         ("lease is provided", r#"{"key":"k1","lease":7,"ignore_lease":true}"#),
     ] {
         let end = format!(r#""fail","cause":{{"code":"unknown","text":"INVALID_ARGUMENT: etcdserver: {message}"}}"#);
-        let (class, _) = found(&[PUT, ("n1", "put", r#"{"key":"k1","value":"2"}"#, &end)]);
+        let (class, _) = first_finding(&[PUT, ("n1", "put", r#"{"key":"k1","value":"2"}"#, &end)]);
         assert_eq!(class, AnomalyClass::WrongAnswer, "{message}");
         assert_eq!(
-            checked(&[PUT, ("n1", "put", malformed, &end)]).findings,
+            check_history(&[PUT, ("n1", "put", malformed, &end)]).findings,
             [],
             "{message}"
         );

@@ -22,13 +22,13 @@ use tribunal_history::{Ending, Event, Operation, Outcome, Value};
 use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 use crate::spec::fields;
 use crate::transactions::{Kind, check_operations};
 use crate::verdict::{CheckError, Options};
 
 /// Injects up to `each` errors of each kind.
-pub(crate) fn of(
+pub(crate) fn measure(
     kind: Kind,
     events: &[Event],
     each: usize,
@@ -67,7 +67,9 @@ pub(crate) fn of(
         for result in &mut caught {
             let mut unused = 0;
             for &start in &starts {
-                let Some((index, changed)) = next(&operations, &writers, result.mutation, start.max(unused)) else {
+                let Some((index, changed)) =
+                    next_injection_site(&operations, &writers, result.mutation, start.max(unused))
+                else {
                     continue;
                 };
                 unused = index + 1;
@@ -126,9 +128,9 @@ fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
             .zip(raw_steps(&operation.output))
             .filter_map(|(step, raw)| {
                 let is_known = |value: &&Value| writers.writer(step.key, value).is_some();
-                let known: Vec<Value> = step.found(kind).iter().filter(is_known).cloned().collect();
+                let known: Vec<Value> = step.observed_values(kind).iter().filter(is_known).cloned().collect();
                 match kind {
-                    _ if step.writes || known.len() == step.found(kind).len() => Some(raw.clone()),
+                    _ if step.writes || known.len() == step.observed_values(kind).len() => Some(raw.clone()),
                     Kind::Lists => Some(Value::List(vec!["r".into(), step.key.clone(), Value::List(known)])),
                     Kind::Registers => None,
                 }
@@ -146,7 +148,7 @@ fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
 type ChangedOperations = Vec<(usize, Operation)>;
 
 /// Returns the first index from `from` on where the error is possible.
-fn next(
+fn next_injection_site(
     operations: &[Operation],
     writers: &Writers,
     mutation: Mutation,
@@ -158,8 +160,8 @@ fn next(
             return None;
         }
         let changed = match mutation {
-            Mutation::StaleRead => vec![(index, stale(operation, operations, writers)?)],
-            Mutation::LostAcknowledgement => lost(index, operations, writers)?,
+            Mutation::StaleRead => vec![(index, inject_stale_read(operation, operations, writers)?)],
+            Mutation::LostAcknowledgement => inject_lost_write(index, operations, writers)?,
             Mutation::FalseFailure => {
                 steps(&operation.input).find(|step| step.writes)?;
                 let failed = Operation {
@@ -177,37 +179,48 @@ fn next(
 
 /// Changes one key that a transaction read to its state before the last change that had ended when the transaction
 /// began.
-fn stale(operation: &Operation, operations: &[Operation], writers: &Writers) -> Option<Operation> {
+fn inject_stale_read(operation: &Operation, operations: &[Operation], writers: &Writers) -> Option<Operation> {
     if steps(&operation.output).any(|step| step.writes) {
         return None;
     }
     let (key, older) = steps(&operation.output).find_map(|step| {
         let had_ended = |writer: usize| operations[writer].completed.is_some_and(|end| end < operation.invoked);
-        let older = writers.before_last(step, operations, had_ended)?;
+        let older = writers.value_before_last_write(step, operations, had_ended)?;
         Some((step.key, older))
     })?;
-    Some(with_reads(operation, |step| (step.key == key).then(|| older.clone())))
+    Some(replace_reads(operation, |step| {
+        (step.key == key).then(|| older.clone())
+    }))
 }
 
 /// Removes what the transaction at `index` wrote from all reads of others; none if it wrote nothing.
-fn lost(index: usize, operations: &[Operation], writers: &Writers) -> Option<ChangedOperations> {
+fn inject_lost_write(index: usize, operations: &[Operation], writers: &Writers) -> Option<ChangedOperations> {
     let written: Vec<Step<'_>> = steps(&operations[index].input).filter(|step| step.writes).collect();
     if written.is_empty() {
         return None;
     }
     let is_lost = |key: &Value, value: &Value| written.iter().any(|one| one.key == key && one.value == value);
-    let shows = |step: Step<'_>| !step.writes && step.found(writers.kind).iter().any(|value| is_lost(step.key, value));
+    let shows = |step: Step<'_>| {
+        !step.writes
+            && step
+                .observed_values(writers.kind)
+                .iter()
+                .any(|value| is_lost(step.key, value))
+    };
     let readers = operations.iter().enumerate().filter(|(at, operation)| {
         // A transaction always sees its own writes.
         *at != index && operation.ending == Ending::Ok && steps(&operation.output).any(shows)
     });
     let changed = readers.map(|(at, reader)| {
-        let without = with_reads(reader, |step| match writers.kind {
+        let without = replace_reads(reader, |step| match writers.kind {
             Kind::Lists => {
-                let kept = step.found(Kind::Lists).iter().filter(|value| !is_lost(step.key, value));
+                let kept = step
+                    .observed_values(Kind::Lists)
+                    .iter()
+                    .filter(|value| !is_lost(step.key, value));
                 Some(Value::List(kept.cloned().collect()))
             }
-            Kind::Registers => shows(step).then(|| held_before(step.key, index, operations)),
+            Kind::Registers => shows(step).then(|| value_before(step.key, index, operations)),
         });
         (at, without)
     });
@@ -216,7 +229,7 @@ fn lost(index: usize, operations: &[Operation], writers: &Writers) -> Option<Cha
 
 /// Returns the last value written to a register by a transaction that had ended when the one at `writer` began; null if
 /// there is none.
-fn held_before(key: &Value, writer: usize, operations: &[Operation]) -> Value {
+fn value_before(key: &Value, writer: usize, operations: &[Operation]) -> Value {
     let begun = operations[writer].invoked;
     let ended = operations
         .iter()
@@ -233,7 +246,7 @@ fn held_before(key: &Value, writer: usize, operations: &[Operation]) -> Value {
 }
 
 /// Returns the operation with its reads replaced where `found` returns a value.
-fn with_reads(operation: &Operation, found: impl Fn(Step<'_>) -> Option<Value>) -> Operation {
+fn replace_reads(operation: &Operation, found: impl Fn(Step<'_>) -> Option<Value>) -> Operation {
     let changed = raw_steps(&operation.output).iter().map(|raw| {
         let read = Step::of(raw).filter(|step| !step.writes);
         match (read.and_then(&found), raw) {
@@ -263,7 +276,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the written values that a read shows.
-    fn found(self, kind: Kind) -> &'a [Value] {
+    fn observed_values(self, kind: Kind) -> &'a [Value] {
         match (kind, self.value) {
             (_, Value::Null) => &[],
             (Kind::Lists, Value::List(list)) => list,
@@ -284,12 +297,12 @@ fn steps(transaction: &Value) -> impl Iterator<Item = Step<'_>> {
 /// The index of the operation that wrote each value.
 struct Writers {
     kind: Kind,
-    by_key: QuickMap<Value, QuickMap<Value, usize>>,
+    by_key: FastHashMap<Value, FastHashMap<Value, usize>>,
 }
 
 impl Writers {
     fn of(kind: Kind, operations: &[Operation]) -> Self {
-        let mut by_key: QuickMap<Value, QuickMap<Value, usize>> = QuickMap::default();
+        let mut by_key: FastHashMap<Value, FastHashMap<Value, usize>> = FastHashMap::default();
         for (index, operation) in operations.iter().enumerate() {
             for step in steps(&operation.input).filter(|step| step.writes) {
                 let of_key = by_key.entry(step.key.clone()).or_default();
@@ -304,17 +317,17 @@ impl Writers {
     }
 
     /// Returns what a read would have returned before the last of the changes that it shows and that `had_ended`.
-    fn before_last(
+    fn value_before_last_write(
         &self,
         read: Step<'_>,
         operations: &[Operation],
         had_ended: impl Fn(usize) -> bool,
     ) -> Option<Value> {
-        let found = read.found(self.kind);
+        let found = read.observed_values(self.kind);
         let writer = |at: usize| self.writer(read.key, &found[at]);
         let last = (0..found.len()).rev().find(|&at| writer(at).is_some_and(&had_ended))?;
         if self.kind == Kind::Registers {
-            return Some(held_before(read.key, writer(last)?, operations));
+            return Some(value_before(read.key, writer(last)?, operations));
         }
         // A transaction that appended several values is left out as a whole.
         let first = (0..=last).rev().take_while(|&at| writer(at) == writer(last)).last()?;

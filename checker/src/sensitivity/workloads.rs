@@ -13,7 +13,7 @@ use super::{Caught, LOOK_AHEAD, Mutation, Sensitivity};
 use crate::budget::Budget;
 use crate::durability;
 use crate::invariants::{self, Bank, Invariant as _, TotalQueue};
-use crate::objects::check_paired;
+use crate::objects::check_paired_operations;
 use crate::spec::UniqueIds;
 use crate::spec::erased::reader;
 use crate::verdict::{CheckError, Options};
@@ -24,18 +24,20 @@ type Measurement = Result<Option<Sensitivity>, CheckError>;
 type ChangedOperations = Vec<(usize, Operation)>;
 
 /// Injects an error at a successful operation, if it is possible there.
-type Inject = fn(&[Operation], usize) -> Option<ChangedOperations>;
+type InjectFn = fn(&[Operation], usize) -> Option<ChangedOperations>;
 
 /// Number of operations that are checked again for each kind of error. Long histories get fewer errors.
 const WORK_MAX: usize = 400_000;
 
 /// Measures a history of `bank`.
-pub(crate) fn of_bank(events: &[Event], each: usize, options: &Options) -> Measurement {
-    let errors: [(Mutation, Inject); 3] = [
-        (Mutation::StaleRead, stale_balance),
+pub(crate) fn measure_bank(events: &[Event], each: usize, options: &Options) -> Measurement {
+    let errors: [(Mutation, InjectFn); 3] = [
+        (Mutation::StaleRead, inject_stale_balance),
         // The reads show one transfer where two equal ones were acknowledged, or one where none was.
-        (Mutation::LostAcknowledgement, |all, at| scaled_transfer(all, at, 2)),
-        (Mutation::DuplicatedEffect, |all, at| scaled_transfer(all, at, 0)),
+        (Mutation::LostAcknowledgement, |all, at| {
+            inject_scaled_transfer(all, at, 2)
+        }),
+        (Mutation::DuplicatedEffect, |all, at| inject_scaled_transfer(all, at, 0)),
     ];
     measure(events, each, options, &errors, &|operations| {
         Ok(invariants::is_violated::<Bank>(operations)? || durability::is_violated(Bank::NAME, events, operations))
@@ -43,17 +45,17 @@ pub(crate) fn of_bank(events: &[Event], each: usize, options: &Options) -> Measu
 }
 
 /// Measures a history of `total-queue`.
-pub(crate) fn of_queue(events: &[Event], each: usize, options: &Options) -> Measurement {
-    let errors: [(Mutation, Inject); 2] = [
-        (Mutation::LostAcknowledgement, lost_value),
-        (Mutation::FalseFailure, failed_enqueue),
+pub(crate) fn measure_queue(events: &[Event], each: usize, options: &Options) -> Measurement {
+    let errors: [(Mutation, InjectFn); 2] = [
+        (Mutation::LostAcknowledgement, inject_lost_value),
+        (Mutation::FalseFailure, inject_failed_enqueue),
     ];
     measure(events, each, options, &errors, &invariants::is_violated::<TotalQueue>)
 }
 
 /// Measures a history of `unique-ids`.
-pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measurement {
-    let errors: [(Mutation, Inject); 1] = [(Mutation::DuplicatedEffect, repeated_id)];
+pub(crate) fn measure_unique_ids(events: &[Event], each: usize, options: &Options) -> Measurement {
+    let errors: [(Mutation, InjectFn); 1] = [(Mutation::DuplicatedEffect, inject_duplicate_id)];
     measure(events, each, options, &errors, &|operations| {
         // Each id is checked separately, so only those that occur more than once can fail.
         let mut ids = std::collections::HashSet::new();
@@ -63,7 +65,7 @@ pub(crate) fn of_ids(events: &[Event], each: usize, options: &Options) -> Measur
         let Some(repeated) = repeated else { return Ok(false) };
         let same = operations.iter().filter(|one| one.output == repeated.output);
         let same: Vec<Operation> = same.cloned().collect();
-        Ok(!check_paired(reader::<UniqueIds>(), &[], &same, options)?
+        Ok(!check_paired_operations(reader::<UniqueIds>(), &[], &same, options)?
             .findings
             .is_empty())
     })
@@ -73,7 +75,7 @@ fn measure(
     events: &[Event],
     each: usize,
     options: &Options,
-    errors: &[(Mutation, Inject)],
+    errors: &[(Mutation, InjectFn)],
     is_violated: &dyn Fn(&[Operation]) -> Result<bool, CheckError>,
 ) -> Measurement {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
@@ -129,7 +131,7 @@ fn earlier_outputs(operations: &[Operation], at: usize) -> impl Iterator<Item = 
     same.map(|one| &one.output)
 }
 
-fn stale_balance(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
+fn inject_stale_balance(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let mixed = earlier_outputs(operations, at).find_map(|older| match (&operations[at].output, older) {
         (Value::Map(new), Value::Map(_)) => {
             let (stale, _) = new
@@ -150,7 +152,7 @@ fn stale_balance(operations: &[Operation], at: usize) -> Option<ChangedOperation
     Some(vec![with_output(operations, at, mixed)])
 }
 
-fn scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<ChangedOperations> {
+fn inject_scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<ChangedOperations> {
     let transfer = operations[at].input.get("value")?;
     let scaled = Value::map([
         ("from", transfer.get("from")?.clone()),
@@ -162,7 +164,7 @@ fn scaled_transfer(operations: &[Operation], at: usize, factor: i64) -> Option<C
     Some(vec![(at, Operation { input, ..operation })])
 }
 
-fn lost_value(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
+fn inject_lost_value(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let value = operations[at]
         .input
         .get("value")
@@ -180,13 +182,13 @@ fn lost_value(operations: &[Operation], at: usize) -> Option<ChangedOperations> 
     Some(changed.collect())
 }
 
-fn failed_enqueue(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
+fn inject_failed_enqueue(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let enqueue = Some(&operations[at]).filter(|one| one.function == "enqueue")?.clone();
     let ending = Ending::Fail;
     Some(vec![(at, Operation { ending, ..enqueue })])
 }
 
-fn repeated_id(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
+fn inject_duplicate_id(operations: &[Operation], at: usize) -> Option<ChangedOperations> {
     let id = earlier_outputs(operations, at).next()?;
     Some(vec![with_output(operations, at, id.clone())])
 }

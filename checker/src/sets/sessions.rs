@@ -17,15 +17,15 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessI
 
 use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
 use crate::entries::read;
-use crate::explain::{Anomaly, capital, client, draw, seconds};
-use crate::maelstrom::invented_elements;
+use crate::explain::{Anomaly, capitalize, client, draw, seconds};
+use crate::maelstrom::find_phantom_elements;
 use crate::spec::erased::reader;
 use crate::spec::{Recorded as _, Set, fields};
-use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, keys};
+use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, format_key_count};
 
 /// An operation with its index in the history.
 #[derive(Clone, Copy)]
-struct Indexed<'a> {
+struct IndexedOperation<'a> {
     id: usize,
     op: &'a Operation,
 }
@@ -46,27 +46,32 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
         return Ok(None);
     }
 
-    let mut by_key: BTreeMap<&str, Vec<Indexed<'_>>> = BTreeMap::new();
+    let mut by_key: BTreeMap<&str, Vec<IndexedOperation<'_>>> = BTreeMap::new();
     for (id, op) in operations.iter().enumerate() {
-        by_key.entry(fields::key(op)).or_default().push(Indexed { id, op });
+        by_key
+            .entry(fields::key(op))
+            .or_default()
+            .push(IndexedOperation { id, op });
     }
-    let mut invented = invented_elements(&operations);
+    let mut invented = find_phantom_elements(&operations);
 
     let mut verdict = HistoryVerdict {
         partitions: by_key.len(),
         reads: operations.iter().filter(|one| is_read(one)).count(),
         engine: "sessions".to_owned(),
-        ..HistoryVerdict::counted(Set::NAME, model, &operations)
+        ..HistoryVerdict::from_counts(Set::NAME, model, &operations)
     };
     verdict.detail = verdict.counts();
     let mut violated = 0;
     for (key, all) in &by_key {
-        let Some(anomaly) = invented.remove(key).or_else(|| violation(all, model)) else {
+        let Some(anomaly) = invented.remove(key).or_else(|| find_violation(all, model)) else {
             continue;
         };
         violated += 1;
         if verdict.findings.len() < options.findings_max {
-            let anomaly = anomaly.on(Some(key).filter(|key| !key.is_empty())).proved(true);
+            let anomaly = anomaly
+                .on(Some(key).filter(|key| !key.is_empty()))
+                .with_confirmation(true);
             let draw = |id: usize| draw(reader::<Set>(), &operations[id]);
             verdict
                 .findings
@@ -76,7 +81,7 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
     match violated {
         0 if verdict.reads == 0 => verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
         0 => verdict.conclude(Outcome::Pass, "every read has the elements that the sessions require"),
-        _ => verdict.conclude(Outcome::Fail, &format!("violated on {}", keys(violated))),
+        _ => verdict.conclude(Outcome::Fail, &format!("violated on {}", format_key_count(violated))),
     }
     Ok(Some(verdict))
 }
@@ -92,12 +97,12 @@ fn elements(read: &Operation) -> &[Value] {
 /// The elements that a client has read or added, in order, each with the first operation that did so.
 #[derive(Default)]
 struct Session<'a> {
-    list: Vec<(&'a Value, Indexed<'a>)>,
+    list: Vec<(&'a Value, IndexedOperation<'a>)>,
     members: HashSet<&'a Value>,
 }
 
 /// Returns the first read of one set that lacks a required element.
-fn violation(operations: &[Indexed<'_>], model: Consistency) -> Option<Anomaly> {
+fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Option<Anomaly> {
     let lists_reads = matches!(model, MonotonicReads | WritesFollowReads);
     let mut sessions: HashMap<ProcessId, Session<'_>> = HashMap::new();
     let mut adds = HashMap::new();
@@ -139,7 +144,7 @@ fn violation(operations: &[Indexed<'_>], model: Consistency) -> Option<Anomaly> 
             latest.into_iter().find_map(|(process, later)| {
             let mut required = sessions[&process].list.iter().take_while(|(_, by)| by.id < later.id);
             let (element, earlier) = required.find(|(element, _)| !present.contains(element))?;
-            let who = capital(&client(earlier.op));
+            let who = capitalize(&client(earlier.op));
             let verb = if lists_reads { "read" } else { "added" };
             let first = seconds(earlier.op.invoked_ns);
             let at = seconds(read.op.invoked_ns);

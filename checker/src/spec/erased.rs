@@ -45,7 +45,7 @@ pub struct Op(Arc<dyn ErasedRequest>);
 
 /// The result of an operation.
 #[derive(Clone)]
-pub struct Ret(Arc<dyn Part>);
+pub struct Ret(Arc<dyn DynValue>);
 
 impl Erased {
     /// Erases a state of the specification `S`.
@@ -66,7 +66,7 @@ impl Erased {
     }
 
     /// Returns the state. If it is unknown, it becomes the initial state of the object that `op` concerns.
-    fn known(&mut self, op: &Op) -> &mut dyn State {
+    fn state_or_initial(&mut self, op: &Op) -> &mut dyn State {
         &mut **self.0.get_or_insert_with(|| op.0.initial())
     }
 }
@@ -74,11 +74,11 @@ impl Erased {
 impl Op {
     /// Erases an operation of the specification `S`.
     pub fn new<S: Spec>(op: S::Op) -> Self {
-        Self::under::<S>(op, None)
+        Self::with_key::<S>(op, None)
     }
 
     /// Erases an operation on the object under `key`, if the specification itself has no keys.
-    fn under<S: Spec>(op: S::Op, key: Option<Arc<str>>) -> Self {
+    fn with_key<S: Spec>(op: S::Op, key: Option<Arc<str>>) -> Self {
         Self(Arc::new(SpecOperation::<S> { op, key }))
     }
 
@@ -88,7 +88,7 @@ impl Op {
         op.downcast_ref().map(|of: &SpecOperation<S>| &of.op)
     }
 
-    fn of<S: Spec>(&self) -> &S::Op {
+    fn downcast<S: Spec>(&self) -> &S::Op {
         self.get::<S>().expect(ONE_SPECIFICATION)
     }
 }
@@ -105,7 +105,7 @@ impl Ret {
         ret.downcast_ref()
     }
 
-    fn of<R: 'static>(&self) -> &R {
+    fn downcast<R: 'static>(&self) -> &R {
         self.get().expect(ONE_SPECIFICATION)
     }
 }
@@ -127,7 +127,10 @@ pub fn restore<S: Spec>(entry: &Entry) -> super::Entry<S> {
     if let Some(restored) = (entry as &dyn Any).downcast_ref::<super::Entry<S>>() {
         return restored.clone();
     }
-    entry.with((entry.op.of::<S>().clone(), restored::<S>(entry.ret.as_ref()).cloned()))
+    entry.with((
+        entry.op.downcast::<S>().clone(),
+        downcast_result::<S>(entry.ret.as_ref()).cloned(),
+    ))
 }
 
 /// The assumption behind the downcasts in this module.
@@ -142,11 +145,11 @@ impl Spec for Erased {
     }
 
     fn invoke(&mut self, op: &Op) -> Ret {
-        self.known(op).invoke(op)
+        self.state_or_initial(op).invoke(op)
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-        self.known(op).is_valid_step(op, ret)
+        self.state_or_initial(op).is_valid_step(op, ret)
     }
 
     fn partition(op: &Op) -> Option<&str> {
@@ -210,14 +213,14 @@ impl Spec for Erased {
 
 impl Clone for Erased {
     fn clone(&self) -> Self {
-        Self(self.0.as_ref().map(|state| state.copied()))
+        Self(self.0.as_ref().map(|state| state.clone_box()))
     }
 }
 
 impl PartialEq for Erased {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
-            (Some(state), Some(other)) => state.is(&**other),
+            (Some(state), Some(other)) => state.dyn_eq(&**other),
             (state, other) => state.is_none() && other.is_none(),
         }
     }
@@ -228,7 +231,7 @@ impl Eq for Erased {}
 impl Hash for Erased {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         if let Some(state) = &self.0 {
-            state.feed(hasher);
+            state.dyn_hash(hasher);
         }
     }
 }
@@ -241,7 +244,7 @@ impl fmt::Debug for Erased {
 
 impl PartialEq for Op {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0.part().is(other.0.part())
+        Arc::ptr_eq(&self.0, &other.0) || self.0.as_dyn_value().dyn_eq(other.0.as_dyn_value())
     }
 }
 
@@ -249,19 +252,19 @@ impl Eq for Op {}
 
 impl Hash for Op {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.0.part().feed(hasher);
+        self.0.as_dyn_value().dyn_hash(hasher);
     }
 }
 
 impl fmt::Debug for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.part().fmt(f)
+        self.0.as_dyn_value().fmt(f)
     }
 }
 
 impl PartialEq for Ret {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0.is(&*other.0)
+        Arc::ptr_eq(&self.0, &other.0) || self.0.dyn_eq(&*other.0)
     }
 }
 
@@ -269,7 +272,7 @@ impl Eq for Ret {}
 
 impl Hash for Ret {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.0.feed(hasher);
+        self.0.dyn_hash(hasher);
     }
 }
 
@@ -280,29 +283,29 @@ impl fmt::Debug for Ret {
 }
 
 /// Equality and hashing behind a pointer.
-trait Identity: Any + Send + Sync {
-    fn is(&self, other: &dyn Any) -> bool;
-    fn feed(&self, hasher: &mut dyn Hasher);
+trait DynEqHash: Any + Send + Sync {
+    fn dyn_eq(&self, other: &dyn Any) -> bool;
+    fn dyn_hash(&self, hasher: &mut dyn Hasher);
 }
 
-impl<T: Eq + Hash + Send + Sync + 'static> Identity for T {
-    fn is(&self, other: &dyn Any) -> bool {
+impl<T: Eq + Hash + Send + Sync + 'static> DynEqHash for T {
+    fn dyn_eq(&self, other: &dyn Any) -> bool {
         other.downcast_ref() == Some(self)
     }
 
-    fn feed(&self, mut hasher: &mut dyn Hasher) {
+    fn dyn_hash(&self, mut hasher: &mut dyn Hasher) {
         self.hash(&mut hasher);
     }
 }
 
 /// An operation or a result behind a pointer.
-trait Part: Identity + fmt::Debug {}
+trait DynValue: DynEqHash + fmt::Debug {}
 
-impl<T: Identity + fmt::Debug> Part for T {}
+impl<T: DynEqHash + fmt::Debug> DynValue for T {}
 
 /// The methods of [`Spec`] that concern a state.
-trait State: Identity {
-    fn copied(&self) -> Box<dyn State>;
+trait State: DynEqHash {
+    fn clone_box(&self) -> Box<dyn State>;
     fn invoke(&mut self, op: &Op) -> Ret;
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool;
     fn value(&self) -> Value;
@@ -312,16 +315,16 @@ trait State: Identity {
 }
 
 impl<S: Spec> State for S {
-    fn copied(&self) -> Box<dyn State> {
+    fn clone_box(&self) -> Box<dyn State> {
         Box::new(self.clone())
     }
 
     fn invoke(&mut self, op: &Op) -> Ret {
-        Ret::new(Spec::invoke(self, op.of::<S>()))
+        Ret::new(Spec::invoke(self, op.downcast::<S>()))
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-        Spec::is_valid_step(self, op.of::<S>(), ret.of())
+        Spec::is_valid_step(self, op.downcast::<S>(), ret.downcast())
     }
 
     fn value(&self) -> Value {
@@ -343,7 +346,7 @@ impl<S: Spec> State for S {
 
 /// The methods of [`Spec`] that concern an operation and its result.
 trait ErasedRequest: Any + Send + Sync {
-    fn part(&self) -> &dyn Part;
+    fn as_dyn_value(&self) -> &dyn DynValue;
     fn initial(&self) -> Box<dyn State>;
     fn partition(&self) -> Option<&str>;
     fn class(&self, ret: Option<&Ret>) -> Class;
@@ -367,12 +370,12 @@ struct SpecOperation<S: Spec> {
 impl<S: Spec> SpecOperation<S> {
     /// Erases another operation on the same object.
     fn erased(&self, (op, ret): (S::Op, Option<S::Ret>)) -> (Op, Option<Ret>) {
-        (Op::under::<S>(op, self.key.clone()), ret.map(Ret::new))
+        (Op::with_key::<S>(op, self.key.clone()), ret.map(Ret::new))
     }
 }
 
 impl<S: Spec> ErasedRequest for SpecOperation<S> {
-    fn part(&self) -> &dyn Part {
+    fn as_dyn_value(&self) -> &dyn DynValue {
         &self.op
     }
 
@@ -385,31 +388,31 @@ impl<S: Spec> ErasedRequest for SpecOperation<S> {
     }
 
     fn class(&self, ret: Option<&Ret>) -> Class {
-        S::class(&self.op, restored::<S>(ret))
+        S::class(&self.op, downcast_result::<S>(ret))
     }
 
     fn is_read(&self, ret: Option<&Ret>) -> bool {
-        S::is_read(&self.op, restored::<S>(ret))
+        S::is_read(&self.op, downcast_result::<S>(ret))
     }
 
     fn witness(&self, ret: &Ret) -> Option<u64> {
-        S::witness(&self.op, ret.of())
+        S::witness(&self.op, ret.downcast())
     }
 
     fn weaken(&self, ret: Option<&Ret>) -> Option<(Op, Option<Ret>)> {
-        S::weaken(&self.op, restored::<S>(ret)).map(|weaker| self.erased(weaker))
+        S::weaken(&self.op, downcast_result::<S>(ret)).map(|weaker| self.erased(weaker))
     }
 
     fn passage(&self, ret: Option<&Ret>) -> Option<Passage> {
-        S::passage(&self.op, restored::<S>(ret))
+        S::passage(&self.op, downcast_result::<S>(ret))
     }
 
     fn parts(&self, ret: Option<&Ret>) -> Vec<Value> {
-        S::parts(&self.op, restored::<S>(ret))
+        S::parts(&self.op, downcast_result::<S>(ret))
     }
 
     fn within(&self, ret: Option<&Ret>, kept: &BTreeSet<Value>) -> Option<(Op, Option<Ret>)> {
-        S::within(&self.op, restored::<S>(ret), kept).map(|weaker| self.erased(weaker))
+        S::within(&self.op, downcast_result::<S>(ret), kept).map(|weaker| self.erased(weaker))
     }
 
     fn looks_back(&self) -> bool {
@@ -421,8 +424,8 @@ impl<S: Spec> ErasedRequest for SpecOperation<S> {
     }
 }
 
-fn restored<S: Spec>(ret: Option<&Ret>) -> Option<&S::Ret> {
-    ret.map(|ret| ret.of())
+fn downcast_result<S: Spec>(ret: Option<&Ret>) -> Option<&S::Ret> {
+    ret.map(|ret| ret.downcast())
 }
 
 /// The methods of [`Recorded`], for any specification.
@@ -451,7 +454,7 @@ pub trait Reader: Send + Sync {
 
 /// Returns the [`Reader`] of the specification `S`.
 pub fn reader<S: Recorded>() -> &'static dyn Reader {
-    const { &Reads::<S>(PhantomData) }
+    const { &SpecReader::<S>(PhantomData) }
 }
 
 impl dyn Reader + '_ {
@@ -465,14 +468,14 @@ impl dyn Reader + '_ {
     }
 }
 
-struct Reads<S>(PhantomData<fn() -> S>);
+struct SpecReader<S>(PhantomData<fn() -> S>);
 
 /// Returns the key that the operation names.
 fn key(operation: &Operation) -> Option<&str> {
     operation.input.get("key").and_then(Value::as_text)
 }
 
-impl<S: Recorded> Reads<S> {
+impl<S: Recorded> SpecReader<S> {
     /// Returns the key of the object, if the specification itself has no keys. If the specification partitions that
     /// object again, each part has a key of its own.
     fn key(operation: &Operation, op: &S::Op) -> Option<Arc<str>> {
@@ -485,12 +488,12 @@ impl<S: Recorded> Reads<S> {
 
     /// Returns the state as one of `S`. An unknown state becomes the initial one.
     fn state<'a>(state: &'a mut Erased, op: &Op) -> &'a mut S {
-        let state: &mut dyn Any = state.known(op);
+        let state: &mut dyn Any = state.state_or_initial(op);
         state.downcast_mut().expect(ONE_SPECIFICATION)
     }
 }
 
-impl<S: Recorded> Reader for Reads<S> {
+impl<S: Recorded> Reader for SpecReader<S> {
     fn specification(&self) -> TypeId {
         TypeId::of::<S>()
     }
@@ -502,32 +505,32 @@ impl<S: Recorded> Reader for Reads<S> {
     fn parse(&self, operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let (op, ret) = S::parse(operation)?;
         let key = Self::key(operation, &op);
-        Ok((Op::under::<S>(op, key), ret.map(Ret::new)))
+        Ok((Op::with_key::<S>(op, key), ret.map(Ret::new)))
     }
 
     fn observes(&self, op: &Op, ret: &Ret) -> bool {
-        S::observes(op.of::<S>(), ret.of())
+        S::observes(op.downcast::<S>(), ret.downcast())
     }
 
     fn may_be_stale(&self, op: &Op) -> bool {
-        S::may_be_stale(op.of::<S>())
+        S::may_be_stale(op.downcast::<S>())
     }
 
     fn may_follow(&self, operation: &Operation) -> Option<Op> {
         S::may_follow(operation).map(|op| {
             let key = Self::key(operation, &op);
-            Op::under::<S>(op, key)
+            Op::with_key::<S>(op, key)
         })
     }
 
     fn answer_as_told(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Ret {
         let state = Self::state(state, op);
-        Ret::new(state.answer_as_told(op.of::<S>(), recorded.of()))
+        Ret::new(state.answer_as_told(op.downcast::<S>(), recorded.downcast()))
     }
 
     fn corrected(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Option<Ret> {
         let state = Self::state(state, op);
-        state.corrected(op.of::<S>(), recorded.of()).map(Ret::new)
+        state.corrected(op.downcast::<S>(), recorded.downcast()).map(Ret::new)
     }
 
     fn label(&self, operation: &Operation) -> String {
@@ -539,6 +542,6 @@ impl<S: Recorded> Reader for Reads<S> {
     }
 
     fn refusal(&self, state: &Erased, op: &Op, ret: &Ret) -> Option<String> {
-        state.get::<S>()?.refusal(op.of::<S>(), ret.of())
+        state.get::<S>()?.refusal(op.downcast::<S>(), ret.downcast())
     }
 }

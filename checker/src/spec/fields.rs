@@ -75,21 +75,21 @@ impl<'a> Fields<'a> {
 
     /// Returns the error for a function that the specification does not have.
     pub fn wrong_function(&self, expected: &'static str) -> ParseOperation {
-        self.wrong(self.operation.invoked, expected, self.operation.function.clone())
+        self.parse_error(self.operation.invoked, expected, self.operation.function.clone())
     }
 
     /// Returns the error for a malformed input.
     pub fn wrong_input(&self, expected: &'static str) -> ParseOperation {
-        self.wrong(self.operation.invoked, expected, self.operation.input.to_string())
+        self.parse_error(self.operation.invoked, expected, self.operation.input.to_string())
     }
 
     /// Returns the error for a malformed output.
     pub fn wrong_output(&self, expected: &'static str) -> ParseOperation {
         let seq = self.operation.completed.unwrap_or(self.operation.invoked);
-        self.wrong(seq, expected, self.operation.output.to_string())
+        self.parse_error(seq, expected, self.operation.output.to_string())
     }
 
-    fn wrong(&self, seq: Seq, expected: &'static str, found: String) -> ParseOperation {
+    fn parse_error(&self, seq: Seq, expected: &'static str, found: String) -> ParseOperation {
         ParseOperation {
             seq,
             specification: self.specification,

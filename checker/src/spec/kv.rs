@@ -134,7 +134,7 @@ impl Recorded for Kv {
         };
         let given = || {
             let wrong = || fields.wrong_input("an input with \"value\", a string or an integer");
-            text(fields.value()?).ok_or_else(wrong)
+            value_to_text(fields.value()?).ok_or_else(wrong)
         };
         let action = match operation.function.as_str() {
             "get" => Action::Get,
@@ -147,7 +147,7 @@ impl Recorded for Kv {
             (_, false) => None,
             (Action::Get, true) => {
                 let wrong = || fields.wrong_output("a string, an integer or null as output");
-                Some(Ret::Text(text(&operation.output).ok_or_else(wrong)?))
+                Some(Ret::Text(value_to_text(&operation.output).ok_or_else(wrong)?))
             }
             (_, true) => {
                 fields.no_output()?;
@@ -160,7 +160,7 @@ impl Recorded for Kv {
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         match (&op.action, ret) {
             (Action::Get, Ret::Text(text)) if self.0 != *text => {
-                let [now, seen] = where_they_differ(self.0.as_str(), text.as_str());
+                let [now, seen] = excerpts_at_difference(self.0.as_str(), text.as_str());
                 Some(format!("the value was {now:?}, not {seen:?}"))
             }
             _ => None,
@@ -169,7 +169,7 @@ impl Recorded for Kv {
 }
 
 /// Shortens two strings for people: if they have a long common prefix, they start shortly before the difference.
-fn where_they_differ(one: &str, other: &str) -> [String; 2] {
+fn excerpts_at_difference(one: &str, other: &str) -> [String; 2] {
     const BEFORE: usize = 12;
     const SHOWN_MAX: usize = 60;
     let same = one
@@ -192,7 +192,7 @@ fn where_they_differ(one: &str, other: &str) -> [String; 2] {
 
 /// Converts a value to a string: a number to its digits, any other single value as it is written, null to the empty
 /// string.
-fn text(value: &Value) -> Option<Text> {
+fn value_to_text(value: &Value) -> Option<Text> {
     match value {
         Value::Null => Some(Text::default()),
         Value::Text(text) | Value::Literal(text) => Some(text.as_str().into()),

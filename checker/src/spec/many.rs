@@ -22,7 +22,7 @@ impl<S> Default for Many<S> {
 impl<S: Spec> Many<S> {
     /// Runs `step` on the object that `op` concerns. An object in its initial state is not stored, so that equal states
     /// compare equal.
-    fn on<T>(&mut self, op: &S::Op, step: impl FnOnce(&mut S) -> T) -> T {
+    fn with_object<T>(&mut self, op: &S::Op, step: impl FnOnce(&mut S) -> T) -> T {
         let key = S::partition(op).map(str::to_owned);
         let mut object = self.0.remove(&key).unwrap_or_default();
         let result = step(&mut object);
@@ -38,11 +38,11 @@ impl<S: Spec> Spec for Many<S> {
     type Ret = S::Ret;
 
     fn invoke(&mut self, op: &Self::Op) -> Self::Ret {
-        self.on(op, |object| object.invoke(op))
+        self.with_object(op, |object| object.invoke(op))
     }
 
     fn is_valid_step(&mut self, op: &Self::Op, ret: &Self::Ret) -> bool {
-        self.on(op, |object| object.is_valid_step(op, ret))
+        self.with_object(op, |object| object.is_valid_step(op, ret))
     }
 
     fn value(&self) -> Value {

@@ -137,9 +137,9 @@ impl Recorded for MultiRegister {
         let wrong = || {
             fields.wrong_input("an input with \"value\", a list of [\"read\", KEY, null] and [\"write\", KEY, VALUE]")
         };
-        let parts = parts(fields.value()?).ok_or_else(wrong)?;
+        let parts = parse_steps(fields.value()?).ok_or_else(wrong)?;
         let wrong = || fields.wrong_output("the input list with the values read as output");
-        let ret = || seen(&parts, &operation.output).ok_or_else(wrong);
+        let ret = || parse_read_values(&parts, &operation.output).ok_or_else(wrong);
         let ret = fields.is_done().then(ret).transpose()?;
         let op = parts.into_iter().map(|(part, _)| part).collect();
         Ok((Op(op), ret))
@@ -163,7 +163,7 @@ impl Recorded for MultiRegister {
 }
 
 /// Parses the parts of a transaction, each with the value in it.
-fn parts(steps: &Value) -> Option<Vec<(Part, &Value)>> {
+fn parse_steps(steps: &Value) -> Option<Vec<(Part, &Value)>> {
     let parts = list(steps)?.iter().map(|part| {
         let (function, key, value) = step(part)?;
         let write = match function {
@@ -179,8 +179,8 @@ fn parts(steps: &Value) -> Option<Vec<(Part, &Value)>> {
 }
 
 /// Returns the values read, if the output has the same parts as the input.
-fn seen(request: &[(Part, &Value)], output: &Value) -> Option<Vec<Option<Value>>> {
-    let response = parts(output)?;
+fn parse_read_values(request: &[(Part, &Value)], output: &Value) -> Option<Vec<Option<Value>>> {
+    let response = parse_steps(output)?;
     let same = itertools::equal(response.iter().map(|one| &one.0), request.iter().map(|one| &one.0));
     let read = |(part, value): &(Part, &Value)| (part.write.is_none() && !value.is_null()).then(|| (*value).clone());
     same.then(|| response.iter().map(read).collect())

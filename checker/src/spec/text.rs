@@ -38,7 +38,7 @@ const SHORT_MAX: usize = 20;
 #[repr(C, align(8))]
 struct Short {
     bytes: [u8; SHORT_MAX],
-    length: Length,
+    length: InlineLength,
 }
 
 /// A length up to [`SHORT_MAX`]. The compiler knows that no other value occurs, and uses the others to encode the
@@ -46,12 +46,12 @@ struct Short {
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 #[rustfmt::skip]
-enum Length { L0, L1, L2, L3, L4, L5, L6, L7, L8, L9, L10, L11, L12, L13, L14, L15, L16, L17, L18, L19, L20 }
+enum InlineLength { L0, L1, L2, L3, L4, L5, L6, L7, L8, L9, L10, L11, L12, L13, L14, L15, L16, L17, L18, L19, L20 }
 
-impl Length {
+impl InlineLength {
     #[rustfmt::skip]
     const ALL: [Self; SHORT_MAX + 1] = {
-        use Length::*;
+        use InlineLength::*;
         [L0, L1, L2, L3, L4, L5, L6, L7, L8, L9, L10, L11, L12, L13, L14, L15, L16, L17, L18, L19, L20]
     };
 }
@@ -59,7 +59,7 @@ impl Length {
 impl Short {
     const EMPTY: Self = Self {
         bytes: [0; SHORT_MAX],
-        length: Length::L0,
+        length: InlineLength::L0,
     };
 
     fn bytes(&self) -> &[u8] {
@@ -77,7 +77,7 @@ impl Short {
     fn push(&mut self, more: &Self) -> bool {
         let begin = self.length as usize;
         let end = begin + more.length as usize;
-        let Some(length) = Length::ALL.get(end) else {
+        let Some(length) = InlineLength::ALL.get(end) else {
             return false;
         };
         if end <= size_of::<u128>() {
@@ -134,7 +134,7 @@ impl Default for Text {
 
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
-        let Some(length) = Length::ALL.get(text.len()) else {
+        let Some(length) = InlineLength::ALL.get(text.len()) else {
             return Self(Repr::Shared(Arc::new(text.to_owned())));
         };
         let mut short = Short::EMPTY;
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_was_put_together_whatever_its_length() {
+    fn text_equals_its_concatenated_parts_at_any_length() {
         assert_eq!(size_of::<Option<Text>>(), 24);
         for begin in 0..50 {
             for added in 0..50 {

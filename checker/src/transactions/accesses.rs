@@ -87,14 +87,14 @@ impl Accesses {
     }
 
     /// Returns the writer of the version of `key` that `reader` read, if it read one.
-    pub(super) fn source(&self, key: u32, reader: u32) -> Option<u32> {
+    pub(super) fn writer_read_by(&self, key: u32, reader: u32) -> Option<u32> {
         let reads = self.reads(reader);
         Some(reads[reads.binary_search_by_key(&key, |(key, _)| *key).ok()?].1)
     }
 
     /// Restricts the accesses to these transactions, which are sorted. Reads from all others are dropped, and the keys
     /// are renumbered.
-    pub(super) fn only(&self, kept: &[u32]) -> Self {
+    pub(super) fn restrict_to(&self, kept: &[u32]) -> Self {
         let written = kept.iter().flat_map(|node| self.writes(*node));
         let keys = written.copied().sorted_unstable().dedup().collect_vec();
         let index = |among: &[u32], one: u32| among.binary_search(&one).ok().map(|at| at as u32);

@@ -4,6 +4,13 @@
 //! ([`super::graph::components`]). The shortest cycle of a component is found by a breadth-first search from each of
 //! its transactions, no deeper than the best result so far. If that costs too much, any cycle will do.
 //!
+//! ```text
+//! T1 --ww--> T2 --ww--> T1    G0: only write dependencies
+//! T1 --wr--> T2 --ww--> T1    G1c: no anti-dependency
+//! T1 --wr--> T2 --rw--> T1    G-single: one anti-dependency
+//! T1 --rw--> T2 --rw--> T1    G2-item: adjacent anti-dependencies
+//! ```
+//!
 //! Of the cycles with real-time edges, only those with one such edge are searched: "ended before the other began" is an
 //! interval order, so of two such edges in a cycle, one can be replaced by an edge that leads to a shorter cycle.
 
@@ -11,11 +18,11 @@ use std::collections::VecDeque;
 
 use tribunal_history::AnomalyClass;
 
-use super::graph::{Components, Graph, NO_KEY, View, components, kind};
+use super::graph::{Components, Graph, GraphView, NO_KEY, components, kind};
 use crate::consistency::Consistency;
 
 /// The times at which transactions began and ended, by node.
-pub(super) struct Times {
+pub(super) struct TransactionTimes {
     /// Positions of the invocations.
     pub began: Vec<u64>,
     /// Positions of the completions; `u64::MAX` for a transaction without one that counts.
@@ -49,7 +56,7 @@ pub(super) struct Cycle {
 enum CycleRule {
     Any,
     /// At most one anti-dependency.
-    OneMissed,
+    AtMostOne,
     /// No two adjacent anti-dependencies.
     NoneAdjacent,
 }
@@ -67,60 +74,63 @@ const CLASSES: [[AnomalyClass; 3]; 5] = {
 };
 
 /// One search for a kind of cycle. Those that more models forbid come first.
-struct Stage {
+struct SearchStage {
     class: AnomalyClass,
     kinds: u16,
     rule: CycleRule,
 }
 
-fn stages() -> impl Iterator<Item = Stage> {
+fn stages() -> impl Iterator<Item = SearchStage> {
     // Real time implies the order of each client.
     let by_time = kind::TIME | kind::BY_TIME | kind::BY_PROCESS;
     let levels = [0, kind::PROCESS | kind::BY_PROCESS, by_time];
     let writes = kind::WW | kind::WW_ON;
     let rules = [
         (writes, CycleRule::Any),
-        (OF_COMMITTED, CycleRule::Any),
-        (OF_SNAPSHOTS, CycleRule::OneMissed),
-        (OF_SNAPSHOTS, CycleRule::NoneAdjacent),
-        (OF_ORDER, CycleRule::Any),
+        (READ_COMMITTED_EDGES, CycleRule::Any),
+        (SNAPSHOT_EDGES, CycleRule::AtMostOne),
+        (SNAPSHOT_EDGES, CycleRule::NoneAdjacent),
+        (SERIAL_EDGES, CycleRule::Any),
     ];
     levels.into_iter().enumerate().flat_map(move |(level, more)| {
-        CLASSES.iter().zip(rules).map(move |(classes, (kinds, rule))| Stage {
-            class: classes[level],
-            kinds: kinds | more,
-            rule,
-        })
+        CLASSES
+            .iter()
+            .zip(rules)
+            .map(move |(classes, (kinds, rule))| SearchStage {
+                class: classes[level],
+                kinds: kinds | more,
+                rule,
+            })
     })
 }
 
 /// The edges that count if each read returns committed values.
-const OF_COMMITTED: u16 = kind::WW | kind::WW_ON | kind::WR | kind::BY_LATER_READ;
+const READ_COMMITTED_EDGES: u16 = kind::WW | kind::WW_ON | kind::WR | kind::BY_LATER_READ;
 /// The edges that count if each transaction reads from one snapshot.
-const OF_SNAPSHOTS: u16 = kind::DEPENDENCIES | kind::FIRST_WINS;
+const SNAPSHOT_EDGES: u16 = kind::DEPENDENCIES | kind::FIRST_WINS;
 /// The edges that count if one order explains everything.
-const OF_ORDER: u16 = kind::DEPENDENCIES;
+const SERIAL_EDGES: u16 = kind::DEPENDENCIES;
 
 /// Returns the view of the graph in which any cycle violates the model.
-pub(super) fn view_of(model: Consistency) -> View {
-    const OF_SESSIONS: u16 = kind::PROCESS | kind::BY_PROCESS;
-    const OF_TIME: u16 = OF_SESSIONS | kind::TIME | kind::BY_TIME;
+pub(super) fn view_for_model(model: Consistency) -> GraphView {
+    const SESSION_EDGES: u16 = kind::PROCESS | kind::BY_PROCESS;
+    const REAL_TIME_EDGES: u16 = SESSION_EDGES | kind::TIME | kind::BY_TIME;
     let (kinds, is_split) = match model {
         Consistency::ReadUncommitted => (kind::WW | kind::WW_ON, false),
-        Consistency::ReadCommitted => (OF_COMMITTED, false),
-        Consistency::SnapshotIsolation => (OF_SNAPSHOTS, true),
-        Consistency::StrongSessionSnapshotIsolation => (OF_SNAPSHOTS | OF_SESSIONS, true),
-        Consistency::StrongSnapshotIsolation => (OF_SNAPSHOTS | OF_TIME, true),
-        Consistency::Serializable => (OF_ORDER, false),
-        Consistency::StrongSessionSerializable => (OF_ORDER | OF_SESSIONS, false),
-        _ => (OF_ORDER | OF_TIME, false),
+        Consistency::ReadCommitted => (READ_COMMITTED_EDGES, false),
+        Consistency::SnapshotIsolation => (SNAPSHOT_EDGES, true),
+        Consistency::StrongSessionSnapshotIsolation => (SNAPSHOT_EDGES | SESSION_EDGES, true),
+        Consistency::StrongSnapshotIsolation => (SNAPSHOT_EDGES | REAL_TIME_EDGES, true),
+        Consistency::Serializable => (SERIAL_EDGES, false),
+        Consistency::StrongSessionSerializable => (SERIAL_EDGES | SESSION_EDGES, false),
+        _ => (SERIAL_EDGES | REAL_TIME_EDGES, false),
     };
-    View { kinds, is_split }
+    GraphView { kinds, is_split }
 }
 
 /// Returns whether the graph has no cycle that the model forbids.
-pub(super) fn allows(graph: &Graph, model: Consistency) -> bool {
-    components(graph, view_of(model)).is_acyclic()
+pub(super) fn has_no_forbidden_cycle(graph: &Graph, model: Consistency) -> bool {
+    components(graph, view_for_model(model)).is_acyclic()
 }
 
 /// A finding that is known already: its class, and its transactions.
@@ -128,30 +138,33 @@ pub(super) type ReportedAnomaly = (AnomalyClass, Vec<u32>);
 
 /// Returns at most `max` cycles that the model forbids, and the number of further components that have one. Components
 /// explained by a `known` finding or by an earlier cycle are skipped.
-pub(super) fn find(
+pub(super) fn find_forbidden(
     graph: &Graph,
-    times: &Times,
+    times: &TransactionTimes,
     model: Consistency,
     mut known: Vec<ReportedAnomaly>,
     max: usize,
     steps: u64,
 ) -> (Vec<Cycle>, usize) {
-    let mut search = Search::new(graph, times, steps);
+    let mut search = CycleSearch::new(graph, times, steps);
     let mut found: Vec<Cycle> = Vec::new();
     let mut more = 0;
-    let mut last: Option<(View, Components)> = None;
+    let mut last: Option<(GraphView, Components)> = None;
+
     for stage in stages().filter(|stage| model.forbids(stage.class)) {
-        let view = View {
+        let view = GraphView {
             kinds: stage.kinds,
-            is_split: matches!(stage.rule, CycleRule::OneMissed | CycleRule::NoneAdjacent),
+            is_split: matches!(stage.rule, CycleRule::AtMostOne | CycleRule::NoneAdjacent),
         };
-        let parts = match last.take() {
-            Some((same, parts)) if same == view => parts,
+        // Consecutive stages may have the same view, and then share its components.
+        let sccs = match last.take() {
+            Some((same, sccs)) if same == view => sccs,
             _ => components(graph, view),
         };
-        for (part, members) in parts.members() {
+
+        for (component, members) in sccs.members() {
             let is_explained = known.iter().any(|(class, transactions)| {
-                says_more(*class, stage.class) && transactions.iter().all(|node| parts.has(part, *node))
+                is_at_least_as_severe(*class, stage.class) && transactions.iter().all(|node| sccs.has(component, *node))
             });
             if is_explained {
                 continue;
@@ -160,19 +173,21 @@ pub(super) fn find(
                 more += 1;
                 continue;
             }
-            let cycle = search.shortest(&stage, &parts, part, &members);
+
+            let cycle = search.shortest_in_component(&stage, &sccs, component, &members);
             if let Some(cycle) = cycle.filter(|cycle| !found.contains(cycle)) {
                 known.push((cycle.class, cycle.steps.iter().map(|step| step.from).collect()));
                 found.push(cycle);
             }
         }
-        last = Some((view, parts));
+        last = Some((view, sccs));
     }
+
     (found, more)
 }
 
 /// Returns whether every model that forbids `less` forbids `more`.
-fn says_more(more: AnomalyClass, less: AnomalyClass) -> bool {
+fn is_at_least_as_severe(more: AnomalyClass, less: AnomalyClass) -> bool {
     Consistency::OF_TRANSACTIONS
         .into_iter()
         .all(|model| !model.forbids(less) || model.forbids(more))
@@ -189,21 +204,21 @@ struct ParentEdge {
 /// Number of members of a component from which a search starts when the budget is used up.
 const TRIED_WITHOUT_BUDGET: usize = 64;
 
-struct Search<'a> {
+struct CycleSearch<'a> {
     graph: &'a Graph,
-    times: &'a Times,
+    times: &'a TransactionTimes,
     /// The last search that visited each state, which is a node and a flag.
     seen: Vec<u32>,
     parents: Vec<ParentEdge>,
     stamp: u32,
     queue: VecDeque<(u32, u32)>,
     /// Stack for following helper nodes within one step.
-    through: Vec<u32>,
+    helper_stack: Vec<u32>,
     steps_left: u64,
 }
 
-impl<'a> Search<'a> {
-    fn new(graph: &'a Graph, times: &'a Times, steps: u64) -> Self {
+impl<'a> CycleSearch<'a> {
+    fn new(graph: &'a Graph, times: &'a TransactionTimes, steps: u64) -> Self {
         Self {
             graph,
             times,
@@ -211,53 +226,73 @@ impl<'a> Search<'a> {
             parents: vec![ParentEdge::default(); 2 * graph.nodes()],
             stamp: 0,
             queue: VecDeque::new(),
-            through: Vec::new(),
+            helper_stack: Vec::new(),
             steps_left: steps,
         }
     }
 
     /// Returns the shortest cycle of a stage in a component; none if there is none of this kind.
-    fn shortest(&mut self, stage: &Stage, parts: &Components, part: u32, members: &[u32]) -> Option<Cycle> {
+    fn shortest_in_component(
+        &mut self,
+        stage: &SearchStage,
+        sccs: &Components,
+        component: u32,
+        members: &[u32],
+    ) -> Option<Cycle> {
         let mut best: Option<Vec<Step>> = None;
         // Short cycles first, so that no search goes deep if there is a short cycle elsewhere.
-        let mut reach = 2;
+        let mut max_length = 2;
         loop {
             for &start in members {
                 if self.steps_left == 0 {
                     break;
                 }
-                let limit = best.as_ref().map_or(reach, |best| reach.min(best.len() as u32 - 1));
-                if let Some(steps) = self.from(stage, parts, part, start, limit) {
+                let limit = best
+                    .as_ref()
+                    .map_or(max_length, |best| max_length.min(best.len() as u32 - 1));
+                if let Some(steps) = self.shortest_through(stage, sccs, component, start, limit) {
                     best = Some(steps);
                 }
             }
-            let is_done = best.as_ref().is_some_and(|best| best.len() as u32 <= reach);
-            if is_done || self.steps_left == 0 || reach as usize > members.len() {
+            let is_done = best.as_ref().is_some_and(|best| best.len() as u32 <= max_length);
+            if is_done || self.steps_left == 0 || max_length as usize > members.len() {
                 break;
             }
-            reach = reach.saturating_mul(2);
+            max_length = max_length.saturating_mul(2);
         }
+
         if best.is_none() && self.steps_left == 0 {
             best = members
                 .iter()
                 .take(TRIED_WITHOUT_BUDGET)
-                .find_map(|&start| self.from(stage, parts, part, start, u32::MAX));
+                .find_map(|&start| self.shortest_through(stage, sccs, component, start, u32::MAX));
         }
-        let steps = merged(best?);
+
+        let steps = merge_session_edges(best?);
         Some(Cycle {
-            class: class(&steps),
+            class: classify_cycle(&steps),
             steps,
         })
     }
 
     /// Returns the shortest cycle through `start` of at most `limit` transactions.
-    fn from(&mut self, stage: &Stage, parts: &Components, part: u32, start: u32, limit: u32) -> Option<Vec<Step>> {
+    fn shortest_through(
+        &mut self,
+        stage: &SearchStage,
+        sccs: &Components,
+        component: u32,
+        start: u32,
+        limit: u32,
+    ) -> Option<Vec<Step>> {
         let is_timed = stage.kinds & kind::TIME != 0;
         self.stamp += 1;
         self.queue.clear();
+        // A state is `2 * node + flag`. The flag says that the path has an rw edge (`AtMostOne`), or that it ends with
+        // one (`NoneAdjacent`).
         let first = 2 * start;
         let mut at = (first, 0);
         let mut is_first = true;
+
         loop {
             let (state, cost) = at;
             let node = state / 2;
@@ -272,8 +307,9 @@ impl<'a> Search<'a> {
                     return Some(self.path(first, state, by_time));
                 }
             }
+
             if (is_first || node != start) && cost < limit {
-                self.expand(stage, parts, part, state, cost + 1);
+                self.expand(stage, sccs, component, state, cost + 1);
             }
             is_first = false;
             at = self.queue.pop_front()?;
@@ -281,27 +317,29 @@ impl<'a> Search<'a> {
     }
 
     /// Queues the states that are one step away. Helper nodes are passed at once, since they cost nothing.
-    fn expand(&mut self, stage: &Stage, parts: &Components, part: u32, state: u32, cost: u32) {
+    fn expand(&mut self, stage: &SearchStage, sccs: &Components, component: u32, state: u32, cost: u32) {
         let kinds = stage.kinds & !kind::TIME;
-        let view = View { kinds, is_split: false };
-        self.through.clear();
-        self.through.push(state);
-        while let Some(state) = self.through.pop() {
+        let view = GraphView { kinds, is_split: false };
+        self.helper_stack.clear();
+        self.helper_stack.push(state);
+        while let Some(state) = self.helper_stack.pop() {
             let flag = state % 2;
             for edge in self.graph.edges(state / 2) {
                 self.steps_left = self.steps_left.saturating_sub(1);
-                if !view.has(edge.kind) || !parts.has(part, edge.to) {
+                if !view.has(edge.kind) || !sccs.has(component, edge.to) {
                     continue;
                 }
-                let misses = edge.kind & kind::RW != 0;
-                let goes_on = edge.kind & (kind::RW_ON | kind::WW_ON) != 0;
+
+                let is_rw = edge.kind & kind::RW != 0;
+                let continues_edge = edge.kind & (kind::RW_ON | kind::WW_ON) != 0;
                 let flag = match stage.rule {
                     CycleRule::Any => 0,
-                    CycleRule::OneMissed | CycleRule::NoneAdjacent if misses && flag == 1 => continue,
-                    CycleRule::OneMissed => flag | u32::from(misses),
-                    CycleRule::NoneAdjacent if goes_on => flag,
-                    CycleRule::NoneAdjacent => u32::from(misses),
+                    CycleRule::AtMostOne | CycleRule::NoneAdjacent if is_rw && flag == 1 => continue,
+                    CycleRule::AtMostOne => flag | u32::from(is_rw),
+                    CycleRule::NoneAdjacent if continues_edge => flag,
+                    CycleRule::NoneAdjacent => u32::from(is_rw),
                 };
+
                 let to = 2 * edge.to + flag;
                 if self.seen[to as usize] == self.stamp {
                     continue;
@@ -313,7 +351,7 @@ impl<'a> Search<'a> {
                     key: edge.key,
                 };
                 if self.graph.is_helper(edge.to) {
-                    self.through.push(to);
+                    self.helper_stack.push(to);
                 } else {
                     self.queue.push_back((to, cost));
                 }
@@ -342,6 +380,7 @@ impl<'a> Search<'a> {
                 break;
             }
         }
+
         steps.reverse();
         if is_timed {
             steps.push(Step {
@@ -356,7 +395,7 @@ impl<'a> Search<'a> {
 }
 
 /// Merges consecutive edges of one client.
-pub(super) fn merged(steps: Vec<Step>) -> Vec<Step> {
+pub(super) fn merge_session_edges(steps: Vec<Step>) -> Vec<Step> {
     let mut merged: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps {
         match merged.last_mut() {
@@ -364,6 +403,8 @@ pub(super) fn merged(steps: Vec<Step>) -> Vec<Step> {
             _ => merged.push(step),
         }
     }
+
+    // The cycle wraps around, so its last and first edges are consecutive too.
     if let [first, _, .., last] = &mut merged[..]
         && first.kind == kind::PROCESS
         && last.kind == kind::PROCESS
@@ -375,25 +416,27 @@ pub(super) fn merged(steps: Vec<Step>) -> Vec<Step> {
 }
 
 /// Names a cycle by its edges, whatever the search was for.
-fn class(steps: &[Step]) -> AnomalyClass {
-    let misses = |step: &Step| step.kind & (kind::RW | kind::RW_ON) != 0;
-    let missed = steps.iter().filter(|step| misses(step)).count();
-    let adjacent = (0..steps.len()).any(|at| misses(&steps[at]) && misses(&steps[(at + 1) % steps.len()]));
+fn classify_cycle(steps: &[Step]) -> AnomalyClass {
+    let is_rw = |step: &Step| step.kind & (kind::RW | kind::RW_ON) != 0;
+    let rw_count = steps.iter().filter(|step| is_rw(step)).count();
+    let adjacent = (0..steps.len()).any(|at| is_rw(&steps[at]) && is_rw(&steps[(at + 1) % steps.len()]));
     let rests_on = |kinds: u16| steps.iter().any(|step| step.kind & kinds != 0);
     let reads = steps.iter().any(|step| step.kind & kind::WR != 0);
+
     // If the order of two writes follows from a later read, that read would otherwise have missed one of them.
-    let missed = match rests_on(kind::FIRST_WINS | kind::BY_TIME | kind::BY_PROCESS) {
-        true => missed.max(1),
-        false => missed,
+    let rw_count = match rests_on(kind::FIRST_WINS | kind::BY_TIME | kind::BY_PROCESS) {
+        true => rw_count.max(1),
+        false => rw_count,
     };
-    let which = match missed {
+
+    let row = match rw_count {
         0 if !reads => 0,
         0 => 1,
         1 => 2,
         _ if !adjacent => 3,
         _ => 4,
     };
-    match CLASSES[which] {
+    match CLASSES[row] {
         [.., realtime] if rests_on(kind::TIME | kind::BY_TIME) => realtime,
         [_, process, _] if rests_on(kind::PROCESS | kind::BY_PROCESS) => process,
         [plain, ..] => plain,

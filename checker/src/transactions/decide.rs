@@ -1,4 +1,8 @@
 //! Decides a model of transactions, and says which weaker ones still hold.
+//!
+//! A history passes if it has no forbidden direct anomaly, no forbidden cycle in its dependency graph and, where the
+//! graph alone cannot tell, a version order that explains every read. An order of all transactions is replayed before
+//! it is trusted.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -9,19 +13,19 @@ use tribunal_history::text::{grouped, listed, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use super::certificate;
-use super::cycles::{self, Cycle, ReportedAnomaly, view_of};
-use super::direct::DirectAnomalies;
-use super::graph::{Builder, Graph, NO_KEY, kind, topological_by};
+use super::cycles::{self, Cycle, ReportedAnomaly, view_for_model};
+use super::direct_anomalies::DirectAnomalies;
+use super::graph::{Graph, GraphBuilder, NO_KEY, kind, topological_order_by};
 use super::lists::Lists;
 use super::nodes::Nodes;
 use super::order::{OrderResult, Refutation};
-use super::parse::{Kind, Transactions, Values};
+use super::parse::{Kind, RecordedValues, Transactions};
 use super::registers::Registers;
 use super::versions::{Counterexample, Versions, searched_models};
 use super::visibility::Visibility;
 use crate::budget::Budget;
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::explain::if_any;
+use crate::explain::phrase_if_nonzero;
 use crate::verdict::{self, HistoryVerdict, Options};
 
 /// Returns the steps of a short search for an order of this many transactions. Most histories need a tenth of them.
@@ -65,7 +69,7 @@ pub(super) struct TransactionCheck<'a, 'p> {
     pub events: &'p [Event],
     pub operations: &'a [Operation],
     /// The inputs and outputs of the operations, which may have been paired without them; empty if they were not kept.
-    pub values: &'p [Values<'a>],
+    pub values: &'p [RecordedValues<'a>],
     pub parsed: &'p Transactions<'a>,
     pub observations: &'p Observations<'a, 'p>,
     pub anomalies: &'p DirectAnomalies<'p>,
@@ -82,52 +86,60 @@ impl<'a> TransactionCheck<'a, '_> {
         let options = self.options;
         let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
         let versions = LazyCell::new(|| self.versions());
-        let is_clean = self.anomalies.forbidden_by(model).is_empty();
+        let has_no_direct_anomaly = self.anomalies.forbidden_by(model).is_empty();
+
         // A short search settles most valid histories of registers, and costs less than their dependency graph. A long
         // one waits for the graph, since a cycle in it would make the search pointless.
-        let is_searched_first = is_clean && self.parsed.kind == Kind::Registers && self.needs_search(model);
-        let mut order = is_searched_first.then(|| versions.order(model, &mut self.short_share(&budget)));
+        let is_searched_first =
+            has_no_direct_anomaly && self.parsed.kind == Kind::Registers && self.needs_search(model);
+        let mut order = is_searched_first.then(|| versions.order(model, &mut self.short_search_budget(&budget)));
         if let Some(OrderResult::Found(order)) = &order {
-            return self.passed(Some(order));
+            return self.certify_pass(Some(order));
         }
+
         let graph = self.graph();
-        if is_clean && !self.needs_search(model) && model.implies(Consistency::Serializable) {
-            if let Some(states) = topological_by(&graph, view_of(model), u64::from) {
-                return self.passed(Some(
+        if has_no_direct_anomaly && !self.needs_search(model) && model.implies(Consistency::Serializable) {
+            // The graph is complete here, so any topological order of it is a serial order.
+            if let Some(states) = topological_order_by(&graph, view_for_model(model), u64::from) {
+                return self.certify_pass(Some(
                     &states.into_iter().filter(|node| !graph.is_helper(*node)).collect_vec(),
                 ));
             }
-        } else if is_clean && cycles::allows(&graph, model) {
+        } else if has_no_direct_anomaly && cycles::has_no_forbidden_cycle(&graph, model) {
             if self.needs_search(model) && !matches!(order, Some(OrderResult::Refuted(_))) {
                 order = Some(versions.order(model, &mut budget));
             }
             match &order {
-                None => return self.passed(None),
-                Some(OrderResult::Found(order)) => return self.passed(Some(order)),
+                None => return self.certify_pass(None),
+                Some(OrderResult::Found(order)) => return self.certify_pass(Some(order)),
                 Some(OrderResult::Undecided(limit)) => {
                     let steps = plural(budget.steps_used(), "step");
                     let why = format!(
                         "no anomaly was found, but the version order is still undecided after {steps}: raise {}",
                         limit.flag()
                     );
-                    return self.concluded(Outcome::Unknown, &why);
+                    return self.verdict_with_outcome(Outcome::Unknown, &why);
                 }
                 Some(OrderResult::Refuted(_)) => {}
             }
         }
+
+        // Every path that reaches this point has found a violation. The rest only explains it.
         if options.findings_max == 0 {
             // Finding the weakest violated model takes several times as long as the verdict.
-            return self.concluded(Outcome::Fail, &format!("violated: {model}"));
+            return self.verdict_with_outcome(Outcome::Fail, &format!("violated: {model}"));
         }
+
         let refutation = match order {
             Some(OrderResult::Refuted(refutation)) => Some(refutation),
             _ => None,
         };
+
         // The verdict is certain, and must not be lost to the time limit while it is explained.
         let time = budget.time_left().map(|left| left / 4);
         let budget = Budget::new(options.steps, time, options.memory_bytes);
-        let (holds, counterexamples) = self.weaker_models(&graph, &|| &versions, refutation, &budget);
-        self.failed(&graph, &holds, &counterexamples)
+        let (holds, counterexamples) = self.check_weaker_models(&graph, &|| &versions, refutation, &budget);
+        self.failing_verdict(&graph, &holds, &counterexamples)
     }
 
     /// Checks a model that adds rules of visibility to read committed.
@@ -144,6 +156,7 @@ impl<'a> TransactionCheck<'a, '_> {
                     (accesses, Some(previous))
                 }
             };
+
             let memory = self.options.memory_bytes;
             let visibility = Visibility::new(
                 model,
@@ -155,13 +168,16 @@ impl<'a> TransactionCheck<'a, '_> {
             );
             violation = visibility.check(self.dependencies());
             if violation.is_none() {
-                return self.valid("no read missed a write that was visible to it");
+                return self.passing_verdict("no read missed a write that was visible to it");
             }
         }
+
+        // The model is violated. If read committed is violated too, report that, since it is the stronger statement.
         let committed = self.decide();
         if committed.outcome == Outcome::Fail {
             return committed;
         }
+
         let direct = self.anomalies.found.iter();
         let internal = direct.filter(|direct| direct.class == AnomalyClass::Internal);
         let missed = violation.map(|violation| self.visibility_finding(&violation, model));
@@ -170,23 +186,23 @@ impl<'a> TransactionCheck<'a, '_> {
                 .map(|direct| self.direct_finding(direct))
                 .chain(missed)
                 .collect(),
-            ..self.concluded(Outcome::Fail, &format!("{model} is violated, but read-committed holds"))
+            ..self.verdict_with_outcome(Outcome::Fail, &format!("{model} is violated, but read-committed holds"))
         }
     }
 
     /// Returns whether a history can violate a model although its dependency graph has no cycle.
     fn needs_search(&self, model: Consistency) -> bool {
         match self.parsed.kind {
-            Kind::Lists => view_of(model).is_split,
+            Kind::Lists => view_for_model(model).is_split,
             Kind::Registers => model.implies(Consistency::SnapshotIsolation),
         }
     }
 
-    fn needs_time(&self) -> bool {
+    fn needs_real_time(&self) -> bool {
         self.model.implies(Consistency::StrongSnapshotIsolation)
     }
 
-    fn short_share(&self, budget: &Budget) -> Budget {
+    fn short_search_budget(&self, budget: &Budget) -> Budget {
         budget.share(short_search_steps(self.nodes.operations.len()))
     }
 
@@ -199,11 +215,11 @@ impl<'a> TransactionCheck<'a, '_> {
     }
 
     /// Returns the dependencies that follow from single observations.
-    fn dependencies(&self) -> Builder {
-        let mut builder = Builder::new(self.nodes.operations.len());
+    fn dependencies(&self) -> GraphBuilder {
+        let mut builder = GraphBuilder::new(self.nodes.operations.len());
         match self.observations {
-            Observations::Lists(lists) => lists.depend(self.nodes, self.model, &mut builder),
-            Observations::Registers(registers) => registers.depend(self.nodes, self.model, &mut builder),
+            Observations::Lists(lists) => lists.add_dependencies(self.nodes, self.model, &mut builder),
+            Observations::Registers(registers) => registers.add_dependencies(self.nodes, self.model, &mut builder),
         }
         builder
     }
@@ -213,19 +229,19 @@ impl<'a> TransactionCheck<'a, '_> {
         let mut builder = self.dependencies();
         if self.model.implies(Consistency::StrongSessionSnapshotIsolation) {
             for (before, node) in self.nodes.session_pairs(self.operations, |_| true) {
-                builder.edge(before, node, kind::PROCESS, NO_KEY);
+                builder.add_edge(before, node, kind::PROCESS, NO_KEY);
             }
         }
-        if self.needs_time() {
+        if self.needs_real_time() {
             self.nodes
-                .order_of_time(&self.nodes.times(self.operations), &mut builder);
+                .add_real_time_edges(&self.nodes.times(self.operations), &mut builder);
         }
         builder.build()
     }
 
     /// Returns whether each model holds that the violated one implies, and counterexamples to those that only a search
     /// refutes. A model that a short search cannot decide is left out.
-    fn weaker_models<'v>(
+    fn check_weaker_models<'v>(
         &self,
         graph: &Graph,
         versions: &dyn Fn() -> &'v Versions<'v>,
@@ -235,12 +251,15 @@ impl<'a> TransactionCheck<'a, '_> {
         let implied = Consistency::OF_TRANSACTIONS
             .into_iter()
             .filter(|model| self.model.implies(*model));
-        let has_no_anomaly = |model| self.anomalies.forbidden_by(model).is_empty() && cycles::allows(graph, model);
+        let has_no_anomaly =
+            |model| self.anomalies.forbidden_by(model).is_empty() && cycles::has_no_forbidden_cycle(graph, model);
         let mut holds: BTreeMap<Consistency, bool> = implied.map(|model| (model, has_no_anomaly(model))).collect();
+
         let mut satisfied = Vec::<Consistency>::new();
         let mut counterexamples = Vec::new();
         // The strongest model comes first, since its witness serves all weaker ones.
         for model in searched_models(self.model).rev() {
+            // The refutation is of the requested model, so only the first iteration may use it.
             let known = refutation.take();
             if !holds[&model] || satisfied.iter().any(|stronger| stronger.implies(model)) {
                 continue;
@@ -249,7 +268,8 @@ impl<'a> TransactionCheck<'a, '_> {
                 satisfied.push(model);
                 continue;
             }
-            let search = || versions().order(model, &mut self.short_share(budget));
+
+            let search = || versions().order(model, &mut self.short_search_budget(budget));
             match known.map_or_else(search, OrderResult::Refuted) {
                 OrderResult::Found(_) => satisfied.push(model),
                 OrderResult::Undecided(_) => drop(holds.remove(&model)),
@@ -264,10 +284,11 @@ impl<'a> TransactionCheck<'a, '_> {
                 }
             }
         }
+
         (holds, counterexamples)
     }
 
-    fn failed(
+    fn failing_verdict(
         &self,
         graph: &Graph,
         holds: &BTreeMap<Consistency, bool>,
@@ -281,11 +302,13 @@ impl<'a> TransactionCheck<'a, '_> {
                 .iter()
                 .filter(|direct| model.implies(direct.weakest))
         };
+
+        // A lost update also forms a cycle, which should not be reported a second time.
         let lost_updates = direct().filter(|direct| direct.class == AnomalyClass::LostUpdate);
         let nodes = |operations: &[u32]| operations.iter().filter_map(|index| self.nodes.of(*index)).collect();
         let known: Vec<ReportedAnomaly> = lost_updates.map(|lost| (lost.class, nodes(&lost.operations))).collect();
         let times = self.nodes.times(self.operations);
-        let (cycles, more) = cycles::find(
+        let (cycles, more) = cycles::find_forbidden(
             graph,
             &times,
             model,
@@ -293,9 +316,11 @@ impl<'a> TransactionCheck<'a, '_> {
             options.findings_max,
             options.minimise_steps,
         );
+
         let mut findings: Vec<Finding> = direct().map(|direct| self.direct_finding(direct)).collect();
         findings.extend(cycles.iter().map(|cycle| self.cycle_finding(cycle)));
-        findings.extend(counterexamples.iter().map(|one| self.orderless_finding(one)));
+        findings.extend(counterexamples.iter().map(|one| self.no_legal_order_finding(one)));
+
         // The smallest finding is the clearest. Of equal size, the one that more models forbid is worse.
         findings.sort_by_key(|finding| {
             let models = Consistency::OF_TRANSACTIONS.into_iter();
@@ -303,11 +328,12 @@ impl<'a> TransactionCheck<'a, '_> {
             (finding.operations.len(), Reverse(forbidding), finding.time_ns)
         });
         findings.truncate(options.findings_max);
+
         let found = self.list_anomalies(&cycles, counterexamples);
-        let more = if_any(more, |n| format!(" and {}", plural(n, "more cycle")));
+        let more = phrase_if_nonzero(more, |n| format!(" and {}", plural(n, "more cycle")));
         HistoryVerdict {
             findings,
-            ..self.concluded(Outcome::Fail, &format!("{}; found {found}{more}", summarize(holds)))
+            ..self.verdict_with_outcome(Outcome::Fail, &format!("{}; found {found}{more}", summarize(holds)))
         }
     }
 
@@ -321,6 +347,7 @@ impl<'a> TransactionCheck<'a, '_> {
                 None => counts.push((class, 1)),
             }
         }
+
         let mut named = counts
             .iter()
             .map(|(class, count)| format!("{} × {}", grouped(count), class.title()));
@@ -328,18 +355,19 @@ impl<'a> TransactionCheck<'a, '_> {
     }
 
     /// Returns the verdict on a history without a violation. Its order, if it needs one, is replayed.
-    fn passed(&self, order: Option<&[u32]>) -> HistoryVerdict {
+    fn certify_pass(&self, order: Option<&[u32]>) -> HistoryVerdict {
         let Some(order) = order.filter(|_| self.observations.read_count() > 0) else {
-            let allowed = if_any(self.anomalies.count(), |n| {
+            let allowed = phrase_if_nonzero(self.anomalies.count(), |n| {
                 format!("; {} allowed by this model", plural(n, "anomaly"))
             });
-            return self.valid(&format!("no dependency cycle{allowed}"));
+            return self.passing_verdict(&format!("no dependency cycle{allowed}"));
         };
-        let times = self.needs_time().then(|| self.nodes.times(self.operations));
-        let is_split = view_of(self.model).is_split;
+
+        let times = self.needs_real_time().then(|| self.nodes.times(self.operations));
+        let is_split = view_for_model(self.model).is_split;
         let mut verdict = self.initial_verdict();
         match certificate::replay(self.parsed, self.nodes, order, is_split, times.as_ref()) {
-            Err(error) => verdict.contradicted(&error),
+            Err(error) => verdict.record_internal_disagreement(&error.to_string()),
             Ok(()) => {
                 verdict.certificates_verified = 1;
                 verdict.detail += match is_split {
@@ -351,14 +379,14 @@ impl<'a> TransactionCheck<'a, '_> {
         verdict
     }
 
-    fn valid(&self, why: &str) -> HistoryVerdict {
+    fn passing_verdict(&self, why: &str) -> HistoryVerdict {
         match self.observations.read_count() {
-            0 => self.concluded(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
-            _ => self.concluded(Outcome::Pass, why),
+            0 => self.verdict_with_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
+            _ => self.verdict_with_outcome(Outcome::Pass, why),
         }
     }
 
-    fn concluded(&self, outcome: Outcome, why: &str) -> HistoryVerdict {
+    fn verdict_with_outcome(&self, outcome: Outcome, why: &str) -> HistoryVerdict {
         let mut verdict = self.initial_verdict();
         verdict.conclude(outcome, why);
         verdict
@@ -367,7 +395,7 @@ impl<'a> TransactionCheck<'a, '_> {
     /// Returns a passing verdict with the counts as its detail.
     fn initial_verdict(&self) -> HistoryVerdict {
         let reads = self.observations.read_count();
-        let counted = HistoryVerdict::counted(self.parsed.kind.name(), self.model, self.operations);
+        let counted = HistoryVerdict::from_counts(self.parsed.kind.name(), self.model, self.operations);
         HistoryVerdict {
             partitions: self.parsed.keys.len(),
             reads,
@@ -375,7 +403,7 @@ impl<'a> TransactionCheck<'a, '_> {
             detail: format!(
                 "{} on {} ({reads} of committed state, {} indeterminate, {} failed)",
                 plural(self.operations.len(), "transaction"),
-                verdict::keys(self.parsed.keys.len()),
+                verdict::format_key_count(self.parsed.keys.len()),
                 grouped(counted.indeterminate),
                 grouped(counted.failed),
                 reads = plural(reads, "read")
@@ -387,15 +415,17 @@ impl<'a> TransactionCheck<'a, '_> {
 
 /// Names the weakest models that are violated, and the strongest that hold.
 fn summarize(holds: &BTreeMap<Consistency, bool>) -> String {
-    let with = |wanted: bool| {
+    let models_where = |wanted: bool| {
         holds
             .iter()
             .filter(move |(_, holds)| **holds == wanted)
             .map(|(model, _)| *model)
     };
     let is_stronger = |one: Consistency, other: Consistency| one != other && one.implies(other);
-    let weakest = listed(with(false).filter(|model| !with(false).any(|other| is_stronger(*model, other))));
-    let strongest = listed(with(true).filter(|model| !with(true).any(|other| is_stronger(other, *model))));
+    let weakest =
+        listed(models_where(false).filter(|model| !models_where(false).any(|other| is_stronger(*model, other))));
+    let strongest =
+        listed(models_where(true).filter(|model| !models_where(true).any(|other| is_stronger(other, *model))));
     match strongest.as_str() {
         "" => format!("not even {weakest} holds"),
         _ => format!("violates {weakest} and all stronger models, but satisfies {strongest}"),

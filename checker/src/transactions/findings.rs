@@ -9,14 +9,14 @@ use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, V
 
 use super::cycles::{self, Cycle};
 use super::decide::TransactionCheck;
-use super::direct::{DirectAnomaly, describe, describe_first, place};
+use super::direct_anomalies::{DirectAnomaly, describe, describe_capitalized, describe_position};
+use super::explain_edges::EdgeExplainer;
 use super::graph::{NO_KEY, kind};
 use super::parse::Step;
 use super::versions::Counterexample;
 use super::visibility::{self, VisibilityViolation, VisibleWrite};
-use super::words::EdgeExplainer;
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::explain::{Anomaly, capital, client, if_any, labelled, seconds};
+use crate::explain::{Anomaly, capitalize, client, labelled, phrase_if_nonzero, seconds};
 
 /// Maximum number of transactions without a legal order that a sentence spells out.
 const DESCRIBED_MAX: usize = 12;
@@ -54,17 +54,17 @@ impl TransactionCheck<'_, '_> {
 
     /// Describes a violation of read atomic or causal consistency.
     pub(super) fn visibility_finding(&self, violation: &VisibilityViolation, model: ConsistencyModel) -> Finding {
-        let missed = violation.missed.and_then(|missed| self.missed_write(missed));
+        let missed = violation.missed.and_then(|missed| self.describe_missed_write(missed));
         self.explain_cycle(&violation.cycle, model, &violation.reasons, missed)
     }
 
     /// Returns the sentence that names a missed write.
-    fn missed_write(&self, missed: VisibleWrite) -> Option<String> {
+    fn describe_missed_write(&self, missed: VisibleWrite) -> Option<String> {
         let [reader, writer] = [missed.reader, missed.writer].map(|node| self.nodes.operations[node as usize]);
-        let (read, value) = EdgeExplainer { parsed: self.parsed }.missed(reader, writer, missed.key)?;
+        let (read, value) = EdgeExplainer { parsed: self.parsed }.missed_value(reader, writer, missed.key)?;
         Some(format!(
             "{} read {} as {read} and missed the {} of {value} by {}, which was visible to it. ",
-            describe_first(self.parsed, reader),
+            describe_capitalized(self.parsed, reader),
             self.parsed.keys[missed.key as usize],
             self.parsed.kind.write_noun(),
             describe(self.parsed, writer),
@@ -102,7 +102,7 @@ impl TransactionCheck<'_, '_> {
                 .collect();
             indexes.extend(&path);
             let reason = match path.last() {
-                Some(reader) => explainer.visible(*reader, step.key, path.len(), [a, b]),
+                Some(reader) => explainer.explain_by_visibility(*reader, step.key, path.len(), [a, b]),
                 None => explainer.reason(from, to, step.kind, step.key, [a, b]),
             };
             let words = match reason {
@@ -125,9 +125,9 @@ impl TransactionCheck<'_, '_> {
         }
         let introduce = |(index, name): (u32, &String)| {
             let operation = &self.operations[index as usize];
-            format!("{name} ({} {})", client(operation), place(operation))
+            format!("{name} ({} {})", client(operation), describe_position(operation))
         };
-        let sentence = self.stale_read(cycle).unwrap_or_else(|| {
+        let sentence = self.describe_stale_read(cycle).unwrap_or_else(|| {
             let consequence = match self.model.implies(Consistency::Serializable) {
                 true => ", so no serial order explains them".to_owned(),
                 false => format!(" that {model} forbids"),
@@ -159,7 +159,7 @@ impl TransactionCheck<'_, '_> {
 
     /// Describes a cycle of two transactions in which one missed a write of the other that had ended before it began: a
     /// stale read.
-    fn stale_read(&self, cycle: &Cycle) -> Option<String> {
+    fn describe_stale_read(&self, cycle: &Cycle) -> Option<String> {
         let [one, other] = cycle.steps.as_slice() else {
             return None;
         };
@@ -181,20 +181,20 @@ impl TransactionCheck<'_, '_> {
         };
         // In a file that only lists sessions, a transaction has one place, and no separate completion.
         let completed = match early.completed_ns? {
-            same if same == early.invoked_ns && !is_time(same) => format!("came earlier, {}", place(early)),
+            same if same == early.invoked_ns && !is_time(same) => format!("came earlier, {}", describe_position(early)),
             completed_ns => format!("had completed at {}", seconds(completed_ns)),
         };
         Some(format!(
             "{} read {} as {read} {}, although the {what} of {} by {who} {completed}. This is a stale read.",
-            capital(&client(late)),
+            capitalize(&client(late)),
             self.parsed.keys[missed.key as usize],
-            place(late),
+            describe_position(late),
             explainer.writes(writer, missed.key).join(" and "),
         ))
     }
 
     /// Describes transactions that have no legal order.
-    pub(super) fn orderless_finding(&self, counterexample: &Counterexample) -> Finding {
+    pub(super) fn no_legal_order_finding(&self, counterexample: &Counterexample) -> Finding {
         let Counterexample {
             class,
             operations: indexes,
@@ -203,9 +203,14 @@ impl TransactionCheck<'_, '_> {
         let steps = indexes.iter().flat_map(|index| self.parsed.steps(*index as usize));
         let mut described = indexes.iter().take(DESCRIBED_MAX).map(|index| {
             let operation = &self.operations[*index as usize];
-            format!("{} ran {} {}", client(operation), self.label(*index), place(operation))
+            format!(
+                "{} ran {} {}",
+                client(operation),
+                self.label(*index),
+                describe_position(operation)
+            )
         });
-        let more = if_any(indexes.len().saturating_sub(DESCRIBED_MAX), |n| {
+        let more = phrase_if_nonzero(indexes.len().saturating_sub(DESCRIBED_MAX), |n| {
             format!("; and {} more", grouped(n))
         });
         let sentence = format!(
@@ -232,7 +237,7 @@ impl TransactionCheck<'_, '_> {
         let from = (0..self.operations.len()).filter(|index| key.is_none() || concerns(index));
         Anomaly::new(class, indexes.iter().map(|index| *index as usize), sentence)
             .on(key.map(|key| self.parsed.keys[key as usize]))
-            .proved(true)
+            .with_confirmation(true)
             .finding(self.model.name(), self.events, from.count(), |id| self.draw(id as u32))
     }
 

@@ -3,6 +3,12 @@
 //! Nodes are transactions and helpers. A helper replaces many edges: "each of these before each of those" takes one
 //! helper, and "ended before the other began" a chain of them. So the number of edges is linear in the number of steps,
 //! not in the number of pairs of transactions.
+//!
+//! ```text
+//! R1 --+             +--> W1
+//! R2 --+--> helper --+--> W2      6 edges instead of 9
+//! R3 --+             +--> W3
+//! ```
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -42,7 +48,7 @@ pub(crate) mod kind {
     pub const BY_LATER_READ: u16 = 1 << 12;
 
     /// All flags.
-    pub const BESIDE: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_LATER_READ;
+    pub const FLAGS: u16 = BY_TIME | BY_PROCESS | BY_SNAPSHOT | BY_LATER_READ;
 
     /// Any dependency.
     pub const DEPENDENCIES: u16 = WW | WR | RW | RW_ON | WW_ON;
@@ -67,7 +73,7 @@ pub(crate) struct Edge {
     pub to: u32,
     /// The key that the edge concerns; [`NO_KEY`] if none.
     pub key: u32,
-    /// One of [`kind`], possibly with some of the flags in [`kind::BESIDE`].
+    /// One of [`kind`], possibly with some of the flags in [`kind::FLAGS`].
     pub kind: u16,
 }
 
@@ -75,7 +81,7 @@ pub(crate) struct Edge {
 pub(crate) const NO_KEY: u32 = u32::MAX;
 
 /// Builds a graph from edges.
-pub(crate) struct Builder {
+pub(crate) struct GraphBuilder {
     /// The number of nodes that are transactions; they come first.
     transactions: u32,
     nodes: u32,
@@ -83,7 +89,7 @@ pub(crate) struct Builder {
     edges: Vec<(u32, Edge)>,
 }
 
-impl Builder {
+impl GraphBuilder {
     /// Creates a graph of `transactions` without edges.
     pub(crate) fn new(transactions: usize) -> Self {
         Self {
@@ -94,13 +100,13 @@ impl Builder {
     }
 
     /// Adds a helper node.
-    pub(crate) fn helper(&mut self) -> u32 {
+    pub(crate) fn add_helper_node(&mut self) -> u32 {
         self.nodes += 1;
         self.nodes - 1
     }
 
     /// Adds an edge, unless it leads back to its source.
-    pub(crate) fn edge(&mut self, from: u32, to: u32, kind: u16, key: u32) {
+    pub(crate) fn add_edge(&mut self, from: u32, to: u32, kind: u16, key: u32) {
         if from != to {
             self.edges.push((from, Edge { to, key, kind }));
         }
@@ -141,8 +147,8 @@ impl Graph {
 
 /// A selection of the edges of a graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct View {
-    /// The kinds of edges that count. An edge with some of the flags in [`kind::BESIDE`] counts only if they are among
+pub(crate) struct GraphView {
+    /// The kinds of edges that count. An edge with some of the flags in [`kind::FLAGS`] counts only if they are among
     /// them.
     pub kinds: u16,
     /// True if each transaction is split into its begin and its commit. Anti-dependencies lead from begin to commit,
@@ -151,18 +157,18 @@ pub(crate) struct View {
     pub is_split: bool,
 }
 
-impl View {
+impl GraphView {
     /// Returns whether an edge of this kind counts.
     pub(crate) fn has(self, kind: u16) -> bool {
-        let beside = kind & kind::BESIDE;
-        (kind & !beside) & self.kinds != 0 && self.kinds & beside == beside
+        let flags = kind & kind::FLAGS;
+        (kind & !flags) & self.kinds != 0 && self.kinds & flags == flags
     }
 }
 
 /// The strongly connected components of a view.
 pub(crate) struct Components {
     /// The component of each node; in a split view, of its begin and its commit, one after the other.
-    of: Vec<u32>,
+    component_of: Vec<u32>,
     is_split: bool,
     transactions: u32,
     /// The number of transactions in each component, or of their halves. Helpers do not count.
@@ -172,7 +178,7 @@ pub(crate) struct Components {
 impl Components {
     /// Returns the components that have a cycle.
     pub(crate) fn cyclic_components(&self) -> impl Iterator<Item = u32> {
-        (0..self.sizes.len() as u32).filter(|part| self.sizes[*part as usize] > 1)
+        (0..self.sizes.len() as u32).filter(|component| self.sizes[*component as usize] > 1)
     }
 
     /// Returns whether there is no cycle.
@@ -181,29 +187,30 @@ impl Components {
     }
 
     /// Returns whether a node, or one half of it, is in the component.
-    pub(crate) fn has(&self, part: u32, node: u32) -> bool {
-        self.halves(node).contains(&part)
+    pub(crate) fn has(&self, component: u32, node: u32) -> bool {
+        self.components_of_node(node).contains(&component)
     }
 
     /// Returns the component of a node, or those of its two halves.
-    fn halves(&self, node: u32) -> &[u32] {
+    fn components_of_node(&self, node: u32) -> &[u32] {
         let count = if self.is_split { 2 } else { 1 };
-        &self.of[count * node as usize..][..count]
+        &self.component_of[count * node as usize..][..count]
     }
 
     /// Returns the transactions of each component that has a cycle.
     pub(crate) fn members(&self) -> Vec<(u32, Vec<u32>)> {
         let mut at = vec![u32::MAX; self.sizes.len()];
         let mut members: Vec<(u32, Vec<u32>)> = Vec::new();
-        for part in self.cyclic_components() {
-            at[part as usize] = members.len() as u32;
-            members.push((part, Vec::new()));
+        for component in self.cyclic_components() {
+            at[component as usize] = members.len() as u32;
+            members.push((component, Vec::new()));
         }
+
         for node in 0..self.transactions {
-            let halves = self.halves(node);
-            for (number, part) in halves.iter().enumerate() {
-                let at = at[*part as usize];
-                if at != u32::MAX && (number == 0 || halves[0] != *part) {
+            let halves = self.components_of_node(node);
+            for (number, component) in halves.iter().enumerate() {
+                let at = at[*component as usize];
+                if at != u32::MAX && (number == 0 || halves[0] != *component) {
                     members[at as usize].1.push(node);
                 }
             }
@@ -213,37 +220,42 @@ impl Components {
 }
 
 /// Finds the strongly connected components (Tarjan 1972), without recursion.
-pub(crate) fn components(graph: &Graph, view: View) -> Components {
-    const NEW: u32 = u32::MAX;
+pub(crate) fn components(graph: &Graph, view: GraphView) -> Components {
+    const UNSET: u32 = u32::MAX;
     let halves = if view.is_split { 2 } else { 1 };
     let states = graph.nodes() * halves;
     let is_transaction = |state: u32| state / (halves as u32) < graph.transactions;
-    let mut index = vec![NEW; states];
+
+    let mut index = vec![UNSET; states];
     let mut low = vec![0u32; states];
-    let mut of = vec![NEW; states];
+    let mut component_of = vec![UNSET; states];
     let mut sizes: Vec<u32> = Vec::new();
     let mut stack: Vec<u32> = Vec::new();
+    // The call stack of the depth-first search: each state with the index of its next edge.
     let mut path: Vec<(u32, u32)> = Vec::new();
     let mut counter = 0;
+
     for start in 0..states as u32 {
-        if index[start as usize] != NEW {
+        if index[start as usize] != UNSET {
             continue;
         }
         path.push((start, 0));
         while let Some(&mut (state, ref mut next)) = path.last_mut() {
             let at = state as usize;
-            if *next == 0 && index[at] == NEW {
+            if *next == 0 && index[at] == UNSET {
                 index[at] = counter;
                 low[at] = counter;
                 counter += 1;
                 stack.push(state);
             }
-            match successor(graph, view, state, next) {
+
+            match next_successor(graph, view, state, next) {
                 Some(to) => {
                     let to_at = to as usize;
-                    if index[to_at] == NEW {
+                    if index[to_at] == UNSET {
                         path.push((to, 0));
-                    } else if of[to_at] == NEW {
+                    } else if component_of[to_at] == UNSET {
+                        // A visited state without a component is still on the stack.
                         low[at] = low[at].min(index[to_at]);
                     }
                 }
@@ -252,11 +264,13 @@ pub(crate) fn components(graph: &Graph, view: View) -> Components {
                     if let Some(&(parent, _)) = path.last() {
                         low[parent as usize] = low[parent as usize].min(low[at]);
                     }
+
+                    // This state reaches nothing older on the stack, so it is the root of a component.
                     if low[at] == index[at] {
-                        let part = sizes.len() as u32;
+                        let component = sizes.len() as u32;
                         let mut size = 0;
                         while let Some(member) = stack.pop() {
-                            of[member as usize] = part;
+                            component_of[member as usize] = component;
                             size += u32::from(is_transaction(member));
                             if member == state {
                                 break;
@@ -268,8 +282,9 @@ pub(crate) fn components(graph: &Graph, view: View) -> Components {
             }
         }
     }
+
     Components {
-        of,
+        component_of,
         is_split: view.is_split,
         transactions: graph.transactions,
         sizes,
@@ -278,36 +293,42 @@ pub(crate) fn components(graph: &Graph, view: View) -> Components {
 
 /// Returns all states in a topological order (Kahn 1962); none if there is a cycle. Where the edges leave a choice, the
 /// state with the lower `priority` comes first.
-pub(super) fn topological_by(graph: &Graph, view: View, priority: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
-    let mut waits = vec![0u32; graph.nodes() * if view.is_split { 2 } else { 1 }];
-    let states = 0..waits.len() as u32;
+pub(super) fn topological_order_by(graph: &Graph, view: GraphView, priority: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
+    let mut in_degree = vec![0u32; graph.nodes() * if view.is_split { 2 } else { 1 }];
+    let states = 0..in_degree.len() as u32;
     for state in states.clone() {
-        successors(graph, view, state).for_each(|to| waits[to as usize] += 1);
+        successors(graph, view, state).for_each(|to| in_degree[to as usize] += 1);
     }
+
     let entry = |state: u32| Reverse((priority(state), state));
-    let mut ready: BinaryHeap<_> = states.filter(|state| waits[*state as usize] == 0).map(entry).collect();
-    let mut order = Vec::with_capacity(waits.len());
+    let mut ready: BinaryHeap<_> = states
+        .filter(|state| in_degree[*state as usize] == 0)
+        .map(entry)
+        .collect();
+    let mut order = Vec::with_capacity(in_degree.len());
     while let Some(Reverse((_, state))) = ready.pop() {
         order.push(state);
         for to in successors(graph, view, state) {
-            waits[to as usize] -= 1;
-            if waits[to as usize] == 0 {
+            in_degree[to as usize] -= 1;
+            if in_degree[to as usize] == 0 {
                 ready.push(entry(to));
             }
         }
     }
-    (order.len() == waits.len()).then_some(order)
+
+    // A state on a cycle never becomes ready.
+    (order.len() == in_degree.len()).then_some(order)
 }
 
-/// Returns the successors of a state; see [`successor`].
-pub(super) fn successors(graph: &Graph, view: View, state: u32) -> impl Iterator<Item = u32> {
+/// Returns the successors of a state; see [`next_successor`].
+pub(super) fn successors(graph: &Graph, view: GraphView, state: u32) -> impl Iterator<Item = u32> {
     let mut next = 0;
-    iter::from_fn(move || successor(graph, view, state, &mut next))
+    iter::from_fn(move || next_successor(graph, view, state, &mut next))
 }
 
 /// Returns the next successor of a state and advances `next`. A state is a node, or in a split view its begin (`2 *
 /// node`) or its commit (`2 * node + 1`).
-fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u32> {
+fn next_successor(graph: &Graph, view: GraphView, state: u32, next: &mut u32) -> Option<u32> {
     if !view.is_split {
         let edges = graph.edges(state);
         while let Some(edge) = edges.get(*next as usize) {
@@ -318,9 +339,11 @@ fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u3
         }
         return None;
     }
+
     let node = state / 2;
     let is_commit = state % 2 == 1;
     let is_helper = graph.is_helper(node);
+
     // Index 0 is the edge from the begin of a transaction to its commit.
     if *next == 0 {
         *next = 1;
@@ -331,12 +354,13 @@ fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u3
     if is_helper && is_commit {
         return None;
     }
+
     let edges = graph.edges(node);
     while let Some(edge) = edges.get(*next as usize - 1) {
         *next += 1;
-        let misses = edge.kind & (kind::RW | kind::RW_ON) != 0;
-        if view.has(edge.kind) && (is_helper || misses != is_commit) {
-            let to_commit = misses && !graph.is_helper(edge.to);
+        let is_rw = edge.kind & (kind::RW | kind::RW_ON) != 0;
+        if view.has(edge.kind) && (is_helper || is_rw != is_commit) {
+            let to_commit = is_rw && !graph.is_helper(edge.to);
             return Some(2 * edge.to + u32::from(to_commit));
         }
     }
@@ -347,12 +371,12 @@ fn successor(graph: &Graph, view: View, state: u32, next: &mut u32) -> Option<u3
 mod tests {
     use super::*;
 
-    fn parts(edges: &[(u32, u32, u16)], is_split: bool) -> bool {
-        let mut builder = Builder::new(4);
+    fn is_acyclic(edges: &[(u32, u32, u16)], is_split: bool) -> bool {
+        let mut builder = GraphBuilder::new(4);
         for &(from, to, kind) in edges {
-            builder.edge(from, to, kind, 0);
+            builder.add_edge(from, to, kind, 0);
         }
-        let view = View {
+        let view = GraphView {
             kinds: kind::DEPENDENCIES,
             is_split,
         };
@@ -360,14 +384,14 @@ mod tests {
     }
 
     #[test]
-    fn cycles_are_found_and_two_neighbours_that_missed_do_not_count_in_a_split_view() {
+    fn split_view_ignores_only_cycles_with_adjacent_rw_edges() {
         use kind::{RW, WR, WW};
-        assert!(parts(&[(0, 1, WW), (1, 2, WR), (0, 3, RW)], false));
-        assert!(!parts(&[(0, 1, WW), (1, 2, WR), (2, 0, RW)], false));
-        assert!(!parts(&[(0, 1, WW), (1, 2, WR), (2, 0, RW)], true));
-        assert!(!parts(&[(0, 1, RW), (1, 0, RW)], false));
-        assert!(parts(&[(0, 1, RW), (1, 0, RW)], true));
-        assert!(!parts(&[(0, 1, RW), (1, 2, WR), (2, 3, RW), (3, 0, WW)], true));
-        assert!(parts(&[(0, 1, RW), (1, 2, RW), (2, 3, RW), (3, 0, WW)], true));
+        assert!(is_acyclic(&[(0, 1, WW), (1, 2, WR), (0, 3, RW)], false));
+        assert!(!is_acyclic(&[(0, 1, WW), (1, 2, WR), (2, 0, RW)], false));
+        assert!(!is_acyclic(&[(0, 1, WW), (1, 2, WR), (2, 0, RW)], true));
+        assert!(!is_acyclic(&[(0, 1, RW), (1, 0, RW)], false));
+        assert!(is_acyclic(&[(0, 1, RW), (1, 0, RW)], true));
+        assert!(!is_acyclic(&[(0, 1, RW), (1, 2, WR), (2, 3, RW), (3, 0, WW)], true));
+        assert!(is_acyclic(&[(0, 1, RW), (1, 2, RW), (2, 3, RW), (3, 0, WW)], true));
     }
 }

@@ -4,7 +4,15 @@
 //! write and read). The values read determine the ww, wr and rw dependencies; with the order of each client's
 //! transactions and with real time, they form a graph (`graph`). A cycle in it is an anomaly, named by its edges
 //! (`cycles`), and each isolation model forbids some of them ([`Consistency::forbids`]). Other anomalies need no cycle
-//! (`direct`). The names and the method are those of Adya (1999) and of Kingsbury and Alvaro (Elle, VLDB 2020).
+//! (`direct_anomalies`). The names and the method are those of Adya (1999) and of Kingsbury and Alvaro (Elle, VLDB
+//! 2020).
+//!
+//! ```text
+//! T1: read x = [], append 1 to y        T1 --rw--> T2    T1 missed the append to x
+//! T2: read y = [], append 2 to x        T2 --rw--> T1    T2 missed the append to y
+//! ```
+//!
+//! This cycle is write skew (G2-item). Serializability forbids it, and snapshot isolation allows it.
 //!
 //! Read atomic and causal consistency are checked by what is visible to each transaction (`visibility`). Where the
 //! reads leave the order of versions open, snapshot isolation and serializability need a search (`versions`, `order`),
@@ -19,36 +27,36 @@ use tribunal_history::{Event, Operation};
 
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::spec::{MultiRegister, ParseOperation, Recorded as _, fields};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 
 mod accesses;
 mod certificate;
 mod cycles;
 mod decide;
-mod direct;
-mod estimate;
+mod direct_anomalies;
+mod explain_edges;
 mod findings;
 pub(crate) mod graph;
 mod groups;
 mod lists;
-mod long;
 mod nodes;
 mod order;
 mod parse;
 mod per_key;
 mod recording;
 mod registers;
+mod streaming;
+mod time_estimate;
 mod versions;
 mod visibility;
-mod words;
 
 pub(crate) use decide::short_search_steps;
 use decide::{Observations, TransactionCheck};
-use direct::DirectAnomalies;
-pub use long::LongHistory;
+use direct_anomalies::DirectAnomalies;
 pub(crate) use parse::Kind;
-use parse::{Transactions, Values};
+use parse::{RecordedValues, Transactions};
 use recording::Recording;
+pub use streaming::LongHistory;
 
 /// The name of the specification for lists.
 pub(crate) const LIST_APPEND: &str = "list-append";
@@ -119,8 +127,9 @@ fn check(kind: Kind, events: &[Event], options: &Options) -> Result<HistoryVerdi
     let model = options.consistency.unwrap_or(Consistency::StrictSerializable);
     let per_key = [Consistency::SerializableLinearizablePerKey];
     let models = [&Consistency::OF_TRANSACTIONS[..], &per_key].concat();
-    only(&models, kind.name(), options)?;
-    let values = Values::in_events(events, &operations);
+    ensure_supported_model(&models, kind.name(), options)?;
+
+    let values = RecordedValues::in_events(events, &operations);
     if model == Consistency::SerializableLinearizablePerKey {
         return per_key::check(kind, events, (&operations, &values), options);
     }
@@ -135,7 +144,7 @@ pub(crate) fn check_under(
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
-    let values = Values::in_events(events, &operations);
+    let values = RecordedValues::in_events(events, &operations);
     let mut recording = Recording::of(kind, &operations, &values)?;
     recording.allow_phantoms(model);
     check_recording(&recording, events, (&operations, &values), model, options)
@@ -149,14 +158,14 @@ pub(crate) fn check_operations(
     model: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    let values = Values::of(operations);
+    let values = RecordedValues::of(operations);
     check_parsed(kind, events, (operations, &values), model, options)
 }
 
 fn check_parsed(
     kind: Kind,
     events: &[Event],
-    (operations, values): (&[Operation], &[Values<'_>]),
+    (operations, values): (&[Operation], &[RecordedValues<'_>]),
     model: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
@@ -167,13 +176,14 @@ fn check_parsed(
 fn check_recording(
     recording: &Recording,
     events: &[Event],
-    (operations, values): (&[Operation], &[Values<'_>]),
+    (operations, values): (&[Operation], &[RecordedValues<'_>]),
     requested: ConsistencyModel,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let parsed = Transactions::new(recording, operations)?;
     let mut anomalies = DirectAnomalies::new(&parsed, options.findings_max);
     let observations = Observations::new(&parsed, &mut anomalies);
+
     let check = TransactionCheck {
         events,
         operations,
@@ -185,11 +195,12 @@ fn check_recording(
         model: requested.nearest(),
         options,
     };
+
     let verdict = match requested {
         ConsistencyModel::ReadAtomic | ConsistencyModel::StrongSessionReadAtomic | ConsistencyModel::Causal => {
             check.decide_visibility(requested)
         }
         _ => check.decide(),
     };
-    Ok(verdict.under(requested))
+    Ok(verdict.for_model(requested))
 }

@@ -3,10 +3,10 @@
 use tribunal_history::{Ending, Operation, ProcessId, Value};
 
 use super::accesses::Accesses;
-use super::cycles::Times;
-use super::graph::{Builder, NO_KEY, kind};
+use super::cycles::TransactionTimes;
+use super::graph::{GraphBuilder, NO_KEY, kind};
 use super::parse::Transactions;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 
 /// The transactions that took effect, numbered in the order in which they began: those that succeeded, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
@@ -41,7 +41,7 @@ impl Nodes {
     }
 
     /// Restricts the transactions to these, which are sorted.
-    pub(super) fn only(&self, kept: &[u32]) -> Self {
+    pub(super) fn restrict_to(&self, kept: &[u32]) -> Self {
         Self {
             of: Vec::new(),
             operations: kept.iter().map(|node| self.operations[*node as usize]).collect(),
@@ -66,11 +66,15 @@ impl Nodes {
     }
 
     /// Returns the times at which the transactions began and ended.
-    pub(super) fn times(&self, operations: &[Operation]) -> Times {
+    pub(super) fn times(&self, operations: &[Operation]) -> TransactionTimes {
         let of = |node: &u32| &operations[*node as usize];
-        Times {
+        TransactionTimes {
             began: self.operations.iter().map(|node| of(node).invoked.0).collect(),
-            ended: self.operations.iter().map(|node| ended(of(node))).collect(),
+            ended: self
+                .operations
+                .iter()
+                .map(|node| completion_position(of(node)))
+                .collect(),
         }
     }
 
@@ -81,7 +85,7 @@ impl Nodes {
         operations: &[Operation],
         counts: impl Fn(u32) -> bool,
     ) -> impl Iterator<Item = (u32, u32)> {
-        let mut last: QuickMap<ProcessId, u32> = QuickMap::default();
+        let mut last: FastHashMap<ProcessId, u32> = FastHashMap::default();
         let nodes = (0..).zip(&self.operations).filter(move |(node, _)| counts(*node));
         nodes.filter_map(move |(node, index)| {
             let operation = &operations[*index as usize];
@@ -99,18 +103,22 @@ impl Nodes {
         let of = |index: &u32| &operations[*index as usize];
         let processes: Vec<ProcessId> = self.operations.iter().map(|index| of(index).process).collect();
         let runs = || processes.chunk_by(|one, other| one == other);
-        let mut seen: QuickMap<ProcessId, ()> = QuickMap::default();
+        let mut seen: FastHashMap<ProcessId, ()> = FastHashMap::default();
         // A file without times lists one session after the other. They probably ran side by side, at a steady pace.
         if runs().all(|run| seen.insert(run[0], ()).is_none()) && 2 * seen.len() < processes.len() {
             if processes.len() <= SHORT_SESSION_MAX * seen.len() {
                 let lengths: Vec<usize> = runs().map(<[ProcessId]>::len).collect();
-                return super::estimate::by_distances(&lengths, accesses);
+                return super::time_estimate::estimate_times(&lengths, accesses);
             }
             let fractions = |length: u64| (1..=length).map(move |position| (position << 32) / length);
             return runs().flat_map(|run| fractions(run.len() as u64)).collect();
         }
         // A transaction took effect before it completed, and before any that read from it completed.
-        let ends: Vec<u64> = self.operations.iter().map(|index| ended(of(index))).collect();
+        let ends: Vec<u64> = self
+            .operations
+            .iter()
+            .map(|index| completion_position(of(index)))
+            .collect();
         let mut estimates = ends.clone();
         for (reader, end) in accesses.nodes().zip(ends) {
             for (_, writer) in accesses.reads(reader) {
@@ -124,7 +132,7 @@ impl Nodes {
 
     /// Adds the real-time order, through a chain of helpers: one for each group of completions that is followed by
     /// invocations.
-    pub(super) fn order_of_time(&self, times: &Times, builder: &mut Builder) {
+    pub(super) fn add_real_time_edges(&self, times: &TransactionTimes, builder: &mut GraphBuilder) {
         let mut moments: Vec<(u64, bool, u32)> = Vec::with_capacity(2 * times.began.len());
         for (node, (&began, &ended)) in (0..).zip(times.began.iter().zip(&times.ended)) {
             moments.push((began, false, node));
@@ -137,15 +145,15 @@ impl Nodes {
         let mut is_used = true;
         for (_, is_end, node) in moments {
             if is_end && is_used {
-                let next = builder.helper();
+                let next = builder.add_helper_node();
                 if let Some(before) = helper.replace(next) {
-                    builder.edge(before, next, kind::TIME, NO_KEY);
+                    builder.add_edge(before, next, kind::TIME, NO_KEY);
                 }
             }
             is_used = !is_end;
             let Some(helper) = helper else { continue };
             let (from, to) = if is_end { (node, helper) } else { (helper, node) };
-            builder.edge(from, to, kind::TIME, NO_KEY);
+            builder.add_edge(from, to, kind::TIME, NO_KEY);
         }
     }
 }
@@ -154,7 +162,7 @@ impl Nodes {
 const SHORT_SESSION_MAX: usize = 200;
 
 /// Returns the position of an operation's completion, if it certainly took effect before that; `u64::MAX` otherwise.
-pub(super) fn ended(operation: &Operation) -> u64 {
+pub(super) fn completion_position(operation: &Operation) -> u64 {
     match (operation.ending, operation.completed) {
         (Ending::Ok, Some(seq)) => seq.0,
         _ => u64::MAX,

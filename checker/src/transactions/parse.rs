@@ -7,7 +7,7 @@ use std::hash::BuildHasher as _;
 
 use tribunal_history::{Ending, Event, Operation, Seq, Value};
 
-use super::direct::{shown, shown_list};
+use super::direct_anomalies::{format_list, format_value};
 use super::groups::Groups;
 use super::recording::{Reader, Recording};
 use crate::spec::ParseOperation;
@@ -49,14 +49,14 @@ impl Kind {
 
 /// The input and the output of a transaction, borrowed from the recording.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Values<'a> {
+pub(super) struct RecordedValues<'a> {
     /// The steps requested.
     pub input: &'a Value,
     /// The steps with their results; null unless ok.
     pub output: &'a Value,
 }
 
-impl<'a> Values<'a> {
+impl<'a> RecordedValues<'a> {
     /// Returns the values of operations that have them.
     pub(super) fn of(operations: &'a [Operation]) -> Vec<Self> {
         let of = |operation: &'a Operation| Self {
@@ -126,8 +126,8 @@ impl<'a> Read<'a> {
 impl fmt::Display for Read<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&match self.kind {
-            Kind::Lists => shown_list(self.elements),
-            Kind::Registers => shown(self.value()),
+            Kind::Lists => format_list(self.elements),
+            Kind::Registers => format_value(self.value()),
         })
     }
 }
@@ -185,7 +185,7 @@ const NOWHERE: u32 = u32::MAX;
 
 /// Returns a number that equal values share: an integer itself, or a hash. Comparing these instead of values saves a
 /// cache miss per lookup.
-fn code_of(value: &Value) -> u64 {
+fn value_fingerprint(value: &Value) -> u64 {
     match value {
         Value::Int(number) => number.cast_unsigned(),
         other => foldhash::fast::FixedState::default().hash_one(other),
@@ -205,7 +205,7 @@ impl<'a> Transactions<'a> {
                     let Step::Write { key, value } = steps[step as usize] else {
                         return None;
                     };
-                    let code = code_of(value);
+                    let code = value_fingerprint(value);
                     let is_int = value.as_int().is_some();
                     Some((
                         key,
@@ -259,12 +259,12 @@ impl<'a> Transactions<'a> {
             .flat_map(|key| self.writes.get(key).chunk_by(|one, other| one.code == other.code));
         let repeated = same_code.filter(|same| same.len() > 1).filter_map(|same| {
             let mut values = HashSet::new();
-            same.iter().find(|write| !values.insert(self.written(write)))
+            same.iter().find(|write| !values.insert(self.written_value(write)))
         });
         repeated.min_by_key(|write| write.step)
     }
 
-    fn written(&self, write: &IndexedWrite) -> &'a Value {
+    fn written_value(&self, write: &IndexedWrite) -> &'a Value {
         match self.steps[write.step as usize] {
             Step::Write { value, .. } => value,
             Step::Read { .. } => unreachable!("only writes are indexed"),
@@ -273,10 +273,10 @@ impl<'a> Transactions<'a> {
 
     /// Returns the write of a value with its index among those of all keys.
     fn find(&self, key: u32, value: &Value) -> Option<(usize, &IndexedWrite)> {
-        self.find_code(key, (code_of(value), value.as_int().is_some()), || value)
+        self.find_by_fingerprint(key, (value_fingerprint(value), value.as_int().is_some()), || value)
     }
 
-    fn find_code<'v>(
+    fn find_by_fingerprint<'v>(
         &self,
         key: u32,
         (code, is_int): (u64, bool),
@@ -286,7 +286,7 @@ impl<'a> Transactions<'a> {
         let first = writes.partition_point(|write| write.code < code);
         let candidates = (self.writes.offset(key) + first..).zip(&writes[first..]);
         let mut candidates = candidates.take_while(|(_, write)| write.code == code);
-        candidates.find(|(_, write)| write.is_int && is_int || self.written(write) == value())
+        candidates.find(|(_, write)| write.is_int && is_int || self.written_value(write) == value())
     }
 
     /// Returns an item for each step of each operation: the writer of the value, if the step read one from a register.
@@ -300,13 +300,13 @@ impl<'a> Transactions<'a> {
         let reads = Groups::new(self.keys.len(), || {
             (0..).zip(&self.steps).filter_map(|(index, step)| {
                 let value = value(index)?;
-                Some((step.key(), (code_of(value), value.as_int().is_some(), index)))
+                Some((step.key(), (value_fingerprint(value), value.as_int().is_some(), index)))
             })
         });
         let mut sources = vec![None; self.steps.len()];
         for key in 0..reads.len() as u32 {
             for &(code, is_int, step) in reads.get(key) {
-                let found = self.find_code(key, (code, is_int), || value(step).unwrap_or(&Value::Null));
+                let found = self.find_by_fingerprint(key, (code, is_int), || value(step).unwrap_or(&Value::Null));
                 sources[step as usize] = found.map(|(_, write)| write.into());
             }
         }
@@ -353,7 +353,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Records the position of a value in the reads of its list. Returns the previous position, if there is one.
-    pub(super) fn note(&self, key: u32, value: &Value, position: usize) -> Option<usize> {
+    pub(super) fn record_position(&self, key: u32, value: &Value, position: usize) -> Option<usize> {
         let before = self.positions[self.find(key, value)?.0].replace(position as u32);
         (before != NOWHERE).then_some(before as usize)
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tribunal_history::text::plural;
 use tribunal_history::{Event, Operation, Outcome, Value};
 
-use super::parse::{Kind, Values};
+use super::parse::{Kind, RecordedValues};
 use super::{check_operations, check_parsed};
 use crate::consistency::Consistency;
 use crate::spec::fields;
@@ -21,7 +21,7 @@ const MODEL: Consistency = Consistency::SerializableLinearizablePerKey;
 pub(super) fn check(
     kind: Kind,
     events: &[Event],
-    (operations, values): (&[Operation], &[Values<'_>]),
+    (operations, values): (&[Operation], &[RecordedValues<'_>]),
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let mut whole = check_parsed(kind, events, (operations, values), Consistency::Serializable, options)?;
@@ -29,7 +29,7 @@ pub(super) fn check(
     let mut broken = 0;
     // A list that is only read after the reader's own append can still show a stale state.
     let by_key = if matches!(whole.outcome, Outcome::Pass | Outcome::Vacuous) {
-        on_each(operations, values)
+        split_by_key(operations, values)
     } else {
         BTreeMap::new()
     };
@@ -57,9 +57,9 @@ pub(super) fn check(
 }
 
 /// Splits the transactions into one for each key.
-fn on_each<'a>(
+fn split_by_key<'a>(
     operations: &[Operation],
-    values: &[Values<'a>],
+    values: &[RecordedValues<'a>],
 ) -> BTreeMap<(Option<&'a Value>, &'a Value), Vec<Operation>> {
     let mut by_key: BTreeMap<(Option<&Value>, &Value), Vec<Operation>> = BTreeMap::new();
     for (operation, values) in operations.iter().zip(values) {

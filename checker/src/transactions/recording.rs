@@ -13,10 +13,10 @@ use tribunal_history::phantom::RANGE_READ;
 use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Operation, Value};
 
-use super::nodes::ended;
-use super::parse::{Kind, Read, Step, Values};
+use super::nodes::completion_position;
+use super::parse::{Kind, Read, RecordedValues, Step};
 use crate::consistency::ConsistencyModel;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 use crate::spec::{Fields, ParseOperation};
 
 /// The steps of all transactions of a history.
@@ -33,7 +33,7 @@ pub(super) struct Recording {
     values: Vec<Value>,
     /// The number of each key. Transactions with different `"key"` fields concern different objects, whatever the keys
     /// in their steps.
-    numbers: QuickMap<Option<Value>, QuickMap<Value, u32>>,
+    numbers: FastHashMap<Option<Value>, FastHashMap<Value, u32>>,
     /// A cache of `numbers` for keys that are small integers, in transactions without a `"key"` field. It is a tenth of
     /// the size of the map, and is used twice for every step.
     small_numbers: Vec<Option<NonZeroU32>>,
@@ -42,7 +42,7 @@ pub(super) struct Recording {
 /// Largest integer key in [`Recording::small_numbers`], which holds each number plus one.
 const SMALL_KEY_MAX: i64 = 1 << 20;
 
-fn small_index(name: ValueView<'_>) -> Option<usize> {
+fn small_integer_key(name: ValueView<'_>) -> Option<usize> {
     match name {
         ValueView::Int(number @ 0..=SMALL_KEY_MAX) => Some(number as usize),
         _ => None,
@@ -84,13 +84,13 @@ impl Recording {
             steps: Vec::new(),
             range_reads: Vec::new(),
             values: Vec::new(),
-            numbers: QuickMap::default(),
+            numbers: FastHashMap::default(),
             small_numbers: Vec::new(),
         }
     }
 
     /// Parses all operations.
-    pub fn of(kind: Kind, operations: &[Operation], values: &[Values<'_>]) -> Result<Self, ParseOperation> {
+    pub fn of(kind: Kind, operations: &[Operation], values: &[RecordedValues<'_>]) -> Result<Self, ParseOperation> {
         let mut recording = Self::new(kind);
         for (index, (operation, values)) in operations.iter().zip(values).enumerate() {
             recording.invoke(operation, values.input.into())?;
@@ -121,7 +121,7 @@ impl Recording {
         let numbers = self.numbers.entry(object).or_default();
         for step in reader.steps(input, false)? {
             let (writes, name, value) = reader.step(step, false)?;
-            let index = small_index(name).filter(|_| is_cached);
+            let index = small_integer_key(name).filter(|_| is_cached);
             let cached = index.and_then(|index| *self.small_numbers.get(index)?);
             let key = cached.map(|number| number.get() - 1).unwrap_or_else(|| {
                 let key = *numbers.entry(name.to_value()).or_insert_with_key(|name| {
@@ -173,7 +173,7 @@ impl Recording {
                 StepContent::Write(at) => writes && value.equals(&self.values[at as usize]),
                 _ => !writes,
             };
-            let cached = small_index(name).and_then(|index| *self.small_numbers.get(index)?);
+            let cached = small_integer_key(name).and_then(|index| *self.small_numbers.get(index)?);
             if !is_requested || cached != NonZeroU32::new(packed.key + 1) && !name.equals(&key.name) {
                 return Err(reader.wrong(true, "the steps that were requested", output));
             }
@@ -219,7 +219,7 @@ impl Recording {
             for step in &mut self.steps[steps_of(index)] {
                 let written_by = &mut written_by[step.key as usize];
                 match step.content {
-                    StepContent::Write(_) => *written_by = ended(operation).min(*written_by),
+                    StepContent::Write(_) => *written_by = completion_position(operation).min(*written_by),
                     StepContent::Values(..) if *written_by < operation.invoked.0 => {}
                     _ => step.content = StepContent::Unknown,
                 }
@@ -290,7 +290,7 @@ impl Reader<'_> {
             true => fields.wrong_output(expected),
             false => fields.wrong_input(expected),
         };
-        let found = shortened(&found.to_value());
+        let found = format_truncated(&found.to_value());
         ParseOperation { found, ..error }
     }
 
@@ -334,7 +334,7 @@ impl Reader<'_> {
     }
 }
 
-fn shortened(value: &Value) -> String {
+fn format_truncated(value: &Value) -> String {
     const SHOWN: usize = 120;
     let text = value.to_string();
     match text.char_indices().nth(SHOWN) {

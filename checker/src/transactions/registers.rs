@@ -10,6 +10,12 @@
 //! - if the model respects real time: a version comes before another if its write had ended before the write of the
 //!   other began, or before a read of the other began.
 //!
+//! ```text
+//! T1: write x = 1
+//! T2: read x = 1, write x = 2     T1 --wr--> T2
+//! T3: read x = 1                  T1 --wr--> T3 --rw--> T2
+//! ```
+//!
 //! These edges give short explanations, but not every violation has a cycle of them. [`super::versions`] decides.
 
 use std::collections::BTreeMap;
@@ -18,9 +24,9 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
 
 use super::accesses::{Accesses, INITIAL};
-use super::cycles::Times;
-use super::direct::{DirectAnomalies, describe, shown};
-use super::graph::{Builder, kind};
+use super::cycles::TransactionTimes;
+use super::direct_anomalies::{DirectAnomalies, describe, format_value};
+use super::graph::{GraphBuilder, kind};
 use super::nodes::Nodes;
 use super::parse::{Step, Transactions, Writer};
 use crate::consistency::Consistency;
@@ -65,21 +71,24 @@ impl<'a, 'p> Registers<'a, 'p> {
             repeated: Vec::new(),
             seen: vec![false; parsed.operations.len()],
         };
+
         let mut views = vec![KeyView::default(); parsed.keys.len()];
         let mut sources = parsed.sources();
         for (index, operation) in (0..).zip(parsed.operations) {
             let sources = sources.by_ref().take(parsed.steps(index as usize).len());
             match operation.ending {
-                Ending::Ok => registers.transaction(index, sources, &mut views, anomalies),
+                Ending::Ok => registers.check_transaction(index, sources, &mut views, anomalies),
+                // Consume its sources all the same, so that the next transaction gets its own.
                 Ending::Fail | Ending::Info => sources.for_each(drop),
             }
         }
-        registers.lost_updates(anomalies);
+
+        registers.find_lost_updates(anomalies);
         registers
     }
 
     /// Checks the reads of one transaction, given the source of each step. `views` are by key, and empty before and after.
-    fn transaction(
+    fn check_transaction(
         &mut self,
         operation: u32,
         sources: impl Iterator<Item = Option<Writer>>,
@@ -102,9 +111,11 @@ impl<'a, 'p> Registers<'a, 'p> {
                     continue;
                 }
             };
+
+            // A read is external if it is the transaction's first access to the key.
             let Some(known) = view.value.replace(value) else {
                 view.read = Some(self.external.len() as u32);
-                let writer = self.external_read(operation, (key, value), source, anomalies);
+                let writer = self.check_external_read(operation, (key, value), source, anomalies);
                 self.external.push(ExternalRead {
                     operation,
                     key,
@@ -117,27 +128,30 @@ impl<'a, 'p> Registers<'a, 'p> {
             if known == value {
                 continue;
             }
+
             let why = "but its own earlier reads and writes imply";
-            let rest = || format!("as {}, {why} {}", shown(value), shown(known));
+            let rest = || format!("as {}, {why} {}", format_value(value), format_value(known));
             if view.is_written {
-                anomalies.own_read(key, operation, rest);
+                anomalies.add_internal_read_anomaly(key, operation, rest);
             } else {
                 anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
             }
+
             let is_own = source.is_some_and(|writer| writer.operation == operation);
             if !(view.is_written && is_own)
-                && let Some(writer) = self.external_read(operation, (key, value), source, anomalies)
+                && let Some(writer) = self.check_external_read(operation, (key, value), source, anomalies)
             {
                 self.repeated.push((operation, key, writer));
             }
         }
+
         for step in parsed.steps(operation as usize) {
             views[step.key() as usize] = KeyView::default();
         }
     }
 
     /// Returns the writer of a value that a transaction read from another one, and reports anomalies of this read.
-    fn external_read(
+    fn check_external_read(
         &mut self,
         operation: u32,
         (key, value): (u32, &Value),
@@ -148,23 +162,26 @@ impl<'a, 'p> Registers<'a, 'p> {
         if value.is_null() {
             return None;
         }
+
         let Some(written) = source else {
             let rest = || match value {
                 Value::Int(0) => {
                     "as 0, but no client wrote that value; an unwritten key must be read as null".to_owned()
                 }
-                _ => format!("as {}, but no client wrote that value", shown(value)),
+                _ => format!("as {}, but no client wrote that value", format_value(value)),
             };
             anomalies.read(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
         };
+
         let writer = written.operation;
         self.seen[writer as usize] = true;
         if writer == operation {
-            let rest = || format!("as {} before it wrote that value itself", shown(value));
-            anomalies.own_read(key, operation, rest);
+            let rest = || format!("as {} before it wrote that value itself", format_value(value));
+            anomalies.add_internal_read_anomaly(key, operation, rest);
             return None;
         }
+
         let (class, what) = match written.has_failed {
             true => (AnomalyClass::G1a, "although that transaction had definitely failed"),
             _ if !written.is_final => (
@@ -176,7 +193,7 @@ impl<'a, 'p> Registers<'a, 'p> {
         let rest = || {
             format!(
                 "as {}, which was written by {}, {what}",
-                shown(value),
+                format_value(value),
                 describe(parsed, writer)
             )
         };
@@ -185,7 +202,7 @@ impl<'a, 'p> Registers<'a, 'p> {
     }
 
     /// Finds transactions that read the same value of a key and then each wrote to it.
-    fn lost_updates(&self, anomalies: &mut DirectAnomalies) {
+    fn find_lost_updates(&self, anomalies: &mut DirectAnomalies) {
         let version = |read: &&ExternalRead<'_>| (read.key, read.writer);
         let updates = self
             .external
@@ -193,17 +210,18 @@ impl<'a, 'p> Registers<'a, 'p> {
             .filter(|read| read.writes)
             .sorted_by_key(version)
             .collect_vec();
+
         let is_same = |one: &&ExternalRead<'_>, other: &&ExternalRead<'_>| {
             version(one) == version(other) && one.value == other.value
         };
         for same in updates.chunk_by(is_same).filter(|same| same.len() > 1) {
             let operations = same.iter().map(|read| read.operation).collect_vec();
-            anomalies.updates(same[0].key, &operations, || shown(same[0].value));
+            anomalies.add_lost_update(same[0].key, &operations, || format_value(same[0].value));
         }
     }
 
     /// Adds the dependencies that matter to a model to the graph.
-    pub(super) fn depend(&self, nodes: &Nodes, model: Consistency, builder: &mut Builder) {
+    pub(super) fn add_dependencies(&self, nodes: &Nodes, model: Consistency, builder: &mut GraphBuilder) {
         let first = self
             .external
             .iter()
@@ -214,15 +232,18 @@ impl<'a, 'p> Registers<'a, 'p> {
             .map(|&(reader, key, writer)| (reader, key, writer, kind::WR | kind::BY_LATER_READ));
         for (reader, key, writer, kind) in first.chain(later) {
             if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
-                builder.edge(writer, reader, kind, key);
+                builder.add_edge(writer, reader, kind, key);
             }
         }
+
+        // The remaining edges matter only to snapshot isolation and stronger models.
         if !model.implies(Consistency::SnapshotIsolation) {
             return;
         }
-        let key = |writers| Key {
+
+        let key = |writers| KeyAccesses {
             writers,
-            ..Key::default()
+            ..KeyAccesses::default()
         };
         let writers = nodes.writers(self.parsed, |_, _| true);
         let mut keys = writers.into_iter().map(key).collect_vec();
@@ -233,7 +254,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             let from = read.writer.and_then(|writer| nodes.of(writer));
             let key = &mut keys[read.key as usize];
             if read.value.is_null() {
-                key.of_nil.push(reader);
+                key.nil_readers.push(reader);
             } else if let Some(from) = from {
                 let readers = key.readers.entry(from).or_default();
                 readers.all.push(reader);
@@ -242,23 +263,24 @@ impl<'a, 'p> Registers<'a, 'p> {
                 }
             }
         }
+
         if model.implies(Consistency::StrongSessionSnapshotIsolation) {
-            self.depend_by_process(nodes, &keys, builder);
+            self.add_session_dependencies(nodes, &keys, builder);
         }
         let has_time = model.implies(Consistency::StrongSnapshotIsolation);
         let times = has_time.then(|| nodes.times(self.parsed.operations));
-        self.depend_first_wins(nodes, &keys, builder);
-        for (number, key) in (0..).zip(&keys) {
-            key.depend(number, builder);
+        self.add_first_committer_wins_edges(nodes, &keys, builder);
+        for (key_id, key) in (0..).zip(&keys) {
+            key.add_dependencies(key_id, builder);
             if let Some(times) = &times {
-                key.depend_by_time(number, times, builder);
+                key.add_real_time_dependencies(key_id, times, builder);
             }
         }
     }
 
     /// Adds the dependencies that follow from sessions: a version that a client had read or written comes before one
     /// that it reads later, and every reader of the earlier version missed the later one.
-    fn depend_by_process(&self, nodes: &Nodes, keys: &[Key], builder: &mut Builder) {
+    fn add_session_dependencies(&self, nodes: &Nodes, keys: &[KeyAccesses], builder: &mut GraphBuilder) {
         let parsed = self.parsed;
         // The writer of the version that each client saw last, by key.
         let mut known: BTreeMap<(ProcessId, u32), u32> = BTreeMap::new();
@@ -275,12 +297,14 @@ impl<'a, 'p> Registers<'a, 'p> {
                 let Some(before) = before.filter(|before| *before != writer) else {
                     continue;
                 };
-                builder.edge(before, writer, kind::WW | kind::BY_PROCESS, read.key);
+
+                builder.add_edge(before, writer, kind::WW | kind::BY_PROCESS, read.key);
                 let missed = keys[read.key as usize].readers.get(&before);
                 for &reader in missed.iter().flat_map(|readers| &readers.all).take(SINGLE_EDGES_MAX) {
-                    builder.edge(reader, writer, kind::RW | kind::BY_PROCESS, read.key);
+                    builder.add_edge(reader, writer, kind::RW | kind::BY_PROCESS, read.key);
                 }
             }
+
             if let Some(node) = nodes.of(index) {
                 known.extend(parsed.writes(index).map(|(key, _)| ((operation.process, key), node)));
             }
@@ -289,7 +313,7 @@ impl<'a, 'p> Registers<'a, 'p> {
 
     /// Orders transactions that wrote the same key. Under snapshot isolation, one that missed a write of the other came
     /// first.
-    fn depend_first_wins(&self, nodes: &Nodes, keys: &[Key], builder: &mut Builder) {
+    fn add_first_committer_wins_edges(&self, nodes: &Nodes, keys: &[KeyAccesses], builder: &mut GraphBuilder) {
         for read in self.external.iter().filter(|read| read.value.is_null()) {
             let Some(reader) = nodes.of(read.operation) else {
                 continue;
@@ -298,6 +322,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             let near = writers
                 .partition_point(|writer| *writer < reader)
                 .saturating_sub(SINGLE_EDGES_MAX / 2);
+
             for &missed in writers[near..]
                 .iter()
                 .take(SINGLE_EDGES_MAX)
@@ -305,7 +330,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             {
                 for (key, _) in self.parsed.writes(read.operation) {
                     if keys[key as usize].writers.binary_search(&missed).is_ok() {
-                        builder.edge(reader, missed, kind::FIRST_WINS, key);
+                        builder.add_edge(reader, missed, kind::FIRST_WINS, key);
                     }
                 }
             }
@@ -346,10 +371,10 @@ struct Readers {
 
 /// The writers and readers of a key, as nodes.
 #[derive(Default)]
-struct Key {
+struct KeyAccesses {
     /// The writers, in the order in which they began.
     writers: Vec<u32>,
-    of_nil: Vec<u32>,
+    nil_readers: Vec<u32>,
     /// The readers, by the writer of the value that they read.
     readers: BTreeMap<u32, Readers>,
 }
@@ -358,48 +383,51 @@ struct Key {
 /// since these transactions were concurrent; in any other, a missing edge never causes a false alarm.
 const SINGLE_EDGES_MAX: usize = 64;
 
-impl Key {
+impl KeyAccesses {
     /// Adds the dependencies that do not depend on time.
-    fn depend(&self, number: u32, builder: &mut Builder) {
-        if !self.of_nil.is_empty() && !self.writers.is_empty() {
+    fn add_dependencies(&self, key_id: u32, builder: &mut GraphBuilder) {
+        if !self.nil_readers.is_empty() && !self.writers.is_empty() {
             // A reader of nil comes before every other writer, whether that began earlier or later than the reader.
-            let up = chain(Chain::Up, &self.writers, number, builder);
-            let down = chain(Chain::Down, &self.writers, number, builder);
-            for &reader in &self.of_nil {
+            let up = add_helper_chain(HelperChain::Up, &self.writers, key_id, builder);
+            let down = add_helper_chain(HelperChain::Down, &self.writers, key_id, builder);
+            for &reader in &self.nil_readers {
                 let (before, after) = match self.writers.binary_search(&reader) {
                     Ok(own) => (own.checked_sub(1), own + 1),
                     Err(index) => (index.checked_sub(1), index),
                 };
                 if let Some(before) = before {
-                    builder.edge(reader, down[before], kind::RW, number);
+                    builder.add_edge(reader, down[before], kind::RW, key_id);
                 }
                 if after < self.writers.len() {
-                    builder.edge(reader, up[after], kind::RW, number);
+                    builder.add_edge(reader, up[after], kind::RW, key_id);
                 }
             }
         }
+
         // A reader of a value comes before the transaction that read the same value and then wrote. If several wrote,
         // they are lost updates, which are reported already.
         for readers in self.readers.values() {
             if let [one] = readers.writing.as_slice() {
                 for &reader in &readers.all {
-                    builder.edge(reader, *one, kind::RW, number);
+                    builder.add_edge(reader, *one, kind::RW, key_id);
                 }
             }
         }
     }
 
     /// Adds the dependencies that follow from real time.
-    fn depend_by_time(&self, number: u32, times: &Times, builder: &mut Builder) {
+    fn add_real_time_dependencies(&self, key_id: u32, times: &TransactionTimes, builder: &mut GraphBuilder) {
         let began = |node: u32| times.began[node as usize];
         let ended = |node: u32| times.ended[node as usize];
         if self.writers.len() < 2 || self.readers.is_empty() {
             return;
         }
-        let up = chain(Chain::Up, &self.writers, number, builder);
+
+        let up = add_helper_chain(HelperChain::Up, &self.writers, key_id, builder);
         let mut by_end = self.writers.clone();
         by_end.sort_by_key(|writer| ended(*writer));
-        let before = chain(Chain::Before, &by_end, number, builder);
+        let before = add_helper_chain(HelperChain::Before, &by_end, key_id, builder);
+
         for (&writer, readers) in &self.readers {
             // Writers that began after this one had ended overwrote its value, so its readers missed them.
             let after = self.writers.partition_point(|other| began(*other) <= ended(writer));
@@ -410,16 +438,17 @@ impl Key {
                 match self.writers[after..].binary_search(&reader) {
                     Ok(own) => {
                         for &other in self.writers[after..after + own].iter().take(SINGLE_EDGES_MAX) {
-                            builder.edge(reader, other, kind::RW | kind::BY_TIME, number);
+                            builder.add_edge(reader, other, kind::RW | kind::BY_TIME, key_id);
                         }
                         if after + own + 1 < self.writers.len() {
                             let rest = up[after + own + 1];
-                            builder.edge(reader, rest, kind::RW | kind::BY_TIME, number);
+                            builder.add_edge(reader, rest, kind::RW | kind::BY_TIME, key_id);
                         }
                     }
-                    Err(_) => builder.edge(reader, up[after], kind::RW | kind::BY_TIME, number),
+                    Err(_) => builder.add_edge(reader, up[after], kind::RW | kind::BY_TIME, key_id),
                 }
             }
+
             // Writers that had ended before a read of this value began were overwritten by it.
             let Some(last) = readers.all.iter().map(|reader| began(*reader)).max() else {
                 continue;
@@ -428,23 +457,24 @@ impl Key {
             // No two transactions end at the same position, except those without an end, which come after `until`.
             let own = by_end[..until].binary_search_by_key(&ended(writer), |other| ended(*other));
             if let Some(last) = own.unwrap_or(until).checked_sub(1) {
-                builder.edge(before[last], writer, kind::WW_ON, number);
+                builder.add_edge(before[last], writer, kind::WW_ON, key_id);
             }
+
             let Ok(own) = own else { continue };
             // The reader missed every writer that began after this one had ended, which is covered above.
             let together = by_end[own + 1..until]
                 .iter()
                 .filter(|other| began(**other) < ended(writer));
             for &other in together.take(SINGLE_EDGES_MAX) {
-                builder.edge(other, writer, kind::WW | kind::BY_TIME, number);
+                builder.add_edge(other, writer, kind::WW | kind::BY_TIME, key_id);
             }
         }
     }
 }
 
-/// The writers of a key that a helper in a [`chain`] stands for.
+/// The writers of a key that a helper from [`add_helper_chain`] stands for.
 #[derive(Clone, Copy)]
-enum Chain {
+enum HelperChain {
     /// The helper leads to its writer and all later ones.
     Up,
     /// The helper leads to its writer and all earlier ones.
@@ -454,19 +484,20 @@ enum Chain {
 }
 
 /// Adds a helper for each writer of a key, and returns the helpers.
-fn chain(chain: Chain, writers: &[u32], key: u32, builder: &mut Builder) -> Vec<u32> {
-    let helpers = writers.iter().map(|_| builder.helper()).collect_vec();
+fn add_helper_chain(chain: HelperChain, writers: &[u32], key: u32, builder: &mut GraphBuilder) -> Vec<u32> {
+    let helpers = writers.iter().map(|_| builder.add_helper_node()).collect_vec();
     for (&helper, &writer) in helpers.iter().zip(writers) {
         match chain {
-            Chain::Up | Chain::Down => builder.edge(helper, writer, kind::RW_ON, key),
-            Chain::Before => builder.edge(writer, helper, kind::WW | kind::BY_TIME, key),
+            HelperChain::Up | HelperChain::Down => builder.add_edge(helper, writer, kind::RW_ON, key),
+            HelperChain::Before => builder.add_edge(writer, helper, kind::WW | kind::BY_TIME, key),
         }
     }
+
     for (&one, &next) in helpers.iter().tuple_windows() {
         match chain {
-            Chain::Up => builder.edge(one, next, kind::RW_ON, key),
-            Chain::Down => builder.edge(next, one, kind::RW_ON, key),
-            Chain::Before => builder.edge(one, next, kind::WW_ON, key),
+            HelperChain::Up => builder.add_edge(one, next, kind::RW_ON, key),
+            HelperChain::Down => builder.add_edge(next, one, kind::RW_ON, key),
+            HelperChain::Before => builder.add_edge(one, next, kind::WW_ON, key),
         }
     }
     helpers

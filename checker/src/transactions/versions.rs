@@ -5,8 +5,8 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Operation};
 
 use super::accesses::Accesses;
-use super::cycles::view_of;
-use super::graph::{Builder, NO_KEY, View, kind};
+use super::cycles::view_for_model;
+use super::graph::{GraphBuilder, GraphView, NO_KEY, kind};
 use super::nodes::Nodes;
 use super::order::{OrderResult, Refutation, search};
 use crate::budget::Budget;
@@ -51,8 +51,8 @@ impl<'a> Versions<'a> {
     /// refutation that depends on them, they are dropped around it. The margin doubles each time, so after a
     /// logarithmic number of rounds no assumption is left.
     pub(super) fn order(&self, model: Consistency, budget: &mut Budget) -> OrderResult {
-        let view = view_of(model);
-        let with_sessions = View {
+        let view = view_for_model(model);
+        let with_sessions = GraphView {
             kinds: view.kinds | kind::PROCESS,
             ..view
         };
@@ -124,30 +124,40 @@ impl<'a> Versions<'a> {
         Counterexample {
             model: weakest,
             class: class_of(weakest, anti_dependencies),
-            operations: self.nodes.only(&nodes).operations,
+            operations: self.nodes.restrict_to(&nodes).operations,
             is_proved: confirmed.is_some(),
         }
     }
 
     /// Searches for an order of some transactions. Their reads from all others are ignored, which can only allow more.
     fn search_among(&self, kept: &[u32], model: Consistency, budget: &mut Budget) -> OrderResult {
-        let few = Self::new(self.operations, self.nodes.only(kept), self.accesses.only(kept));
+        let few = Self::new(
+            self.operations,
+            self.nodes.restrict_to(kept),
+            self.accesses.restrict_to(kept),
+        );
         let estimates = few.nodes.estimate_order(self.operations, &few.accesses);
         let mut priority = estimates.into_iter().map(|estimate| [estimate; 2]).collect_vec();
-        few.search(view_of(model), &vec![true; kept.len()], &mut priority, budget)
+        few.search(view_for_model(model), &vec![true; kept.len()], &mut priority, budget)
     }
 
-    fn search(&self, view: View, in_session: &[bool], priority: &mut [[u64; 2]], budget: &mut Budget) -> OrderResult {
-        let mut builder = Builder::new(in_session.len());
+    fn search(
+        &self,
+        view: GraphView,
+        in_session: &[bool],
+        priority: &mut [[u64; 2]],
+        budget: &mut Budget,
+    ) -> OrderResult {
+        let mut builder = GraphBuilder::new(in_session.len());
         for (before, node) in self
             .nodes
             .session_pairs(self.operations, |node| in_session[node as usize])
         {
-            builder.edge(before, node, kind::PROCESS, NO_KEY);
+            builder.add_edge(before, node, kind::PROCESS, NO_KEY);
         }
         if view.has(kind::TIME) {
             self.nodes
-                .order_of_time(&self.nodes.times(self.operations), &mut builder);
+                .add_real_time_edges(&self.nodes.times(self.operations), &mut builder);
         }
         search(&self.accesses, &builder.build(), view, priority, budget)
     }

@@ -5,7 +5,7 @@
 //! watch, and any write, read or other watch that shows a change of the same revision.
 
 use super::read::{Changes, Response, Watch};
-use super::{GuaranteeViolation, change, missed};
+use super::{GuaranteeViolation, describe_change, missed_changes};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let mut last = None;
@@ -21,10 +21,10 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         last = events.last().map(|event| event.revision);
     }
     let received = |revision| watch.events().find(|event| event.revision == revision);
-    missed(watch, known).find_map(|(revision, key, fact)| {
+    missed_changes(watch, known).find_map(|(revision, key, fact)| {
         let other = received(revision)?;
-        let one = change(&other.key, other.value.as_ref());
-        let another = change(key, fact.value.as_ref());
+        let one = describe_change(&other.key, other.value.as_ref());
+        let another = describe_change(key, fact.value.as_ref());
         let what = format!("received only part of revision {revision}: it got {one}, but not {another}");
         Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
     })

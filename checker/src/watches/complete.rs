@@ -4,13 +4,13 @@
 //! other watch that shows a change in between. Changes that nothing else shows are not checked.
 
 use super::read::{Changes, Watch};
-use super::{GuaranteeViolation, change, missed};
+use super::{GuaranteeViolation, describe_change, missed_changes};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let first = watch.events().next()?.revision;
-    let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision > first)?;
+    let (revision, key, fact) = missed_changes(watch, known).find(|(revision, ..)| *revision > first)?;
     let after = watch.events().find(|event| event.revision > revision)?.revision;
-    let what = change(key, fact.value.as_ref());
+    let what = describe_change(key, fact.value.as_ref());
     let what =
         format!("never received the event at revision {revision} ({what}), although it received revision {after}");
     Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))

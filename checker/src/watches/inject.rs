@@ -24,7 +24,7 @@ pub(super) const ALL: [Injection; 3] = [
 
 /// Replaces each put event of one acknowledged revision.
 fn replace_put_events(window: &mut [Operation], replace: fn(Value) -> Vec<Value>) -> Option<()> {
-    let revision = window[windows::find(window, puts)?].revision?.0;
+    let revision = window[windows::find(window, is_successful_put)?].revision?.0;
     let is_chosen = |event: &Value| event.get("put").and_then(list).and_then(|kv| kv.get(3)) == Some(&revision.into());
     for stream in window.iter_mut().filter(|operation| operation.function == "watch") {
         edit_list(&mut stream.output, "responses", &|mut response| {
@@ -39,7 +39,7 @@ fn replace_put_events(window: &mut [Operation], replace: fn(Value) -> Vec<Value>
 }
 
 /// Returns true if a successful operation put a key.
-fn puts(operation: &Operation) -> bool {
+fn is_successful_put(operation: &Operation) -> bool {
     let succeeded = operation.output.get("succeeded") == Some(&true.into());
     let mut then = operation.input.get("then").and_then(list).into_iter().flatten();
     operation.function == "put" || succeeded && then.any(|request| request.get("put").is_some())

@@ -12,18 +12,18 @@
 
 mod atomic;
 mod complete;
+mod event_contents;
 mod inject;
 mod model;
 mod ordered;
-mod previous;
+mod prev_kv;
 mod progress;
 pub(crate) mod read;
 mod resumable;
-mod start;
+mod start_revision;
 #[cfg(test)]
 mod tests;
 mod timing;
-mod truthful;
 mod unique;
 mod view;
 
@@ -35,12 +35,12 @@ use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, if_any, labelled, seconds};
+use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
 use crate::requests::{Compactions, Decision};
 use crate::sensitivity::Sensitivity;
 use crate::sensitivity::windows::{self, around};
-use crate::verdict::{CheckError, HistoryVerdict, Options, only};
-use read::{Changes, Fact, Response, Watch};
+use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
+use read::{Changes, KnownChange, Response, Watch};
 
 /// The name of the specification and of the property.
 pub const SPECIFICATION: &str = "watch";
@@ -52,20 +52,20 @@ pub const SUMMARY: &str = "etcd watches deliver every change exactly once, in or
 pub const TITLE: &str = "Watches deliver every change exactly once and in order";
 
 /// The check of a guarantee of a single watch.
-type Check = fn(&Watch, &Changes) -> Option<GuaranteeViolation>;
+type GuaranteeCheck = fn(&Watch, &Changes) -> Option<GuaranteeViolation>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
-const GUARANTEES: [(AnomalyClass, Check); 10] = [
-    (AnomalyClass::WatchBeforeStart, start::check),
+const GUARANTEES: [(AnomalyClass, GuaranteeCheck); 10] = [
+    (AnomalyClass::WatchBeforeStart, start_revision::check),
     (AnomalyClass::WatchRepeatedEvent, unique::check),
     (AnomalyClass::WatchOutOfOrder, ordered::check),
     (AnomalyClass::WatchSplitRevision, atomic::check),
     (AnomalyClass::WatchNotResumed, resumable::check),
     (AnomalyClass::WatchMissedEvent, complete::check),
     (AnomalyClass::WatchProgressAhead, progress::check),
-    (AnomalyClass::WatchWrongPrevious, previous::check),
-    (AnomalyClass::WrongAnswer, truthful::check),
-    (AnomalyClass::WatchWrongPrevious, previous::check_present),
+    (AnomalyClass::WatchWrongPrevious, prev_kv::check),
+    (AnomalyClass::WrongAnswer, event_contents::check),
+    (AnomalyClass::WatchWrongPrevious, prev_kv::check_present),
 ];
 
 /// A violation of a guarantee by a watch.
@@ -100,15 +100,15 @@ impl GuaranteeViolation {
 /// Returns an error if the events contradict each other, if an operation is not of this specification, or if another
 /// model is requested.
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    only(&[Consistency::Invariant], SPECIFICATION, options)?;
+    ensure_supported_model(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let (mut known, mut watches) = read::read(&operations)?;
-    let mut history = model::history(events, &operations)?;
+    let mut history = model::parse_history(events, &operations)?;
     if let Some(history) = &history {
         let compactions = Compactions::of(history);
         for watch in &mut watches {
             let end = operations[watch.operation].completed.map_or(u64::MAX, |seq| seq.0);
-            watch.compacted_max = i64::try_from(compactions.possible_by(end)).unwrap_or(i64::MAX);
+            watch.compacted_max = i64::try_from(compactions.possibly_compacted_by(end)).unwrap_or(i64::MAX);
         }
     }
     let (mut found, compared) = violations(&watches, &known);
@@ -165,13 +165,13 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         Some(_) => "; all events and responses match a sequential model of the API",
         None => ", and missed no change that another client saw",
     };
-    passed += &if_any(compared, |n| {
+    passed += &phrase_if_nonzero(compared, |n| {
         format!(
             "; {n} matched an earlier list plus the events since then",
             n = plural(n, "list")
         )
     });
-    passed += &if_any(final_watches.arrived, |n| {
+    passed += &phrase_if_nonzero(final_watches.arrived, |n| {
         format!(
             "; the final watches on {n} reached the last revision",
             n = plural(n, "node")
@@ -185,8 +185,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         )),
         _ => final_watches.unfinished,
     };
-    let counted = HistoryVerdict::counted(SPECIFICATION, Consistency::Invariant, &operations);
-    let mut verdict = counted.found("revisions", checked, findings, passed);
+    let counted = HistoryVerdict::from_counts(SPECIFICATION, Consistency::Invariant, &operations);
+    let mut verdict = counted.conclude_from_findings("revisions", checked, findings, passed);
     match (decision, untested) {
         _ if verdict.outcome == Outcome::Fail => {}
         (Some(Decision::Unknown(why)), _) => (verdict.outcome, verdict.detail) = (Outcome::Unknown, why),
@@ -234,7 +234,7 @@ fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
 }
 
 /// Returns the changes that a watch requested and did not receive, up to the last revision that it received.
-fn missed<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Item = (i64, &'a str, &'a Fact)> {
+fn missed_changes<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Item = (i64, &'a str, &'a KnownChange)> {
     let received: BTreeSet<(i64, &str)> = watch
         .events()
         .map(|event| (event.revision, event.key.as_str()))
@@ -244,11 +244,13 @@ fn missed<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Item = (i64
     let last = if watch.is_cut { last - 1 } else { last };
     known
         .changes(&watch.range, watch.first, last)
-        .filter(move |(revision, key, fact)| watch.wants(fact.value.as_ref()) && !received.contains(&(*revision, *key)))
+        .filter(move |(revision, key, fact)| {
+            watch.passes_filters(fact.value.as_ref()) && !received.contains(&(*revision, *key))
+        })
 }
 
 /// Describes a change for people: `k1 = 17`, or `k1 deleted`.
-fn change(key: &str, value: Option<&Value>) -> String {
+fn describe_change(key: &str, value: Option<&Value>) -> String {
     match value {
         Some(value) => format!("{key} = {value}"),
         None => format!("{key} deleted"),
@@ -256,14 +258,14 @@ fn change(key: &str, value: Option<&Value>) -> String {
 }
 
 /// Describes the keys of a watch for people.
-fn name(watch: &Watch) -> String {
+fn describe_watched_keys(watch: &Watch) -> String {
     let key = &watch.range.key;
     let end = &watch.range.end;
     match (key.as_str(), end.as_str()) {
         (_, "") => key.clone(),
         ("\0", "\0") => "all keys".to_owned(),
         (_, "\0") => format!("{key} and all later keys"),
-        _ => match prefix(key, end) {
+        _ => match range_as_prefix(key, end) {
             Some(prefix) if prefix == key => format!("all keys with the prefix {prefix}"),
             Some(prefix) => format!("{key} and all later keys with the prefix {prefix}"),
             None => format!("the keys from {key} up to {end}"),
@@ -272,7 +274,7 @@ fn name(watch: &Watch) -> String {
 }
 
 /// Returns the prefix of `key` whose keys end just before `end`, if there is one.
-fn prefix<'a>(key: &'a str, end: &str) -> Option<&'a str> {
+fn range_as_prefix<'a>(key: &'a str, end: &str) -> Option<&'a str> {
     let prefix = key.get(..end.len())?;
     let (last, stem) = prefix.as_bytes().split_last()?;
     let (next, same) = end.as_bytes().split_last()?;
@@ -295,7 +297,7 @@ fn anomaly(
     };
     let sentence = format!(
         "A watch on {} from revision {} (opened on {} at {}) {}.{more}",
-        name(watch),
+        describe_watched_keys(watch),
         watch.first,
         opened.node,
         seconds(opened.invoked_ns),
@@ -303,7 +305,7 @@ fn anomaly(
     );
     let shown = broken.shown.iter().copied().chain([watch.operation]);
     let why = WatchViolation::new(watch.id, broken.revision, broken.what.clone());
-    Anomaly::new(class, shown, sentence).blaming(watch.operation, why.to_string())
+    Anomaly::new(class, shown, sentence).with_culprit(watch.operation, why.to_string())
 }
 
 /// Maximum number of watches that a label names.
@@ -324,7 +326,7 @@ fn label<'a>(operation: &Operation, watches: impl Iterator<Item = &'a Watch>) ->
         let last = last.map_or_else(String::new, |last| format!(", up to revision {last}"));
         format!(
             "{} from revision {} → {events}{last}",
-            name(watch),
+            describe_watched_keys(watch),
             watch.first,
             events = plural(events, "event")
         )

@@ -11,7 +11,7 @@ use tribunal_history::{Ending, Event, Operation};
 
 use super::SPECIFICATION;
 use super::read::{self, Changes, Watch, WatchEvent};
-use crate::linearizability::{Entry, QuickMap};
+use crate::linearizability::{Entry, FastHashMap};
 use crate::requests::parse::parse;
 use crate::requests::{Decision, Format, History, describe, revision_of};
 use crate::spec::etcd_kv::{Answer, EtcdKv, Few, Key, Kv, Op, Ret, Txn, TxnRet};
@@ -28,7 +28,10 @@ const FORMAT: Format = Format {
 
 /// Parses the requests of a history; `None` for a report of etcd's robustness tests. The watches of such a report do
 /// not say how long their client listened, and it may not begin with an empty store.
-pub(super) fn history<'a>(events: &'a [Event], operations: &'a [Operation]) -> Result<Option<History<'a>>, CheckError> {
+pub(super) fn parse_history<'a>(
+    events: &'a [Event],
+    operations: &'a [Operation],
+) -> Result<Option<History<'a>>, CheckError> {
     let mut streams = operations.iter().filter(|operation| operation.function == "watch");
     match streams.next().map(|stream| stream.input.get("ms").is_some()) {
         Some(true) => History::new(events, operations, FORMAT).map(Some),
@@ -51,7 +54,7 @@ pub(super) fn decide(
     options: &Options,
 ) -> (Decision, bool) {
     let requests = history.entries.len();
-    let gaps = gaps(&history.entries);
+    let gaps = unacknowledged_revisions(&history.entries);
     history.entries.extend(observations(operations, watches));
     let silence = UnchangedKeys::new(watches, &gaps);
     let mut decision = history.decide(&|key, revision| silence.covers(key, revision), options);
@@ -66,7 +69,7 @@ pub(super) fn decide(
     }
     match decision {
         Decision::Valid(order) => {
-            let is_extended = !watches.is_empty() && learn(&history.entries, &order, certain_before, known);
+            let is_extended = !watches.is_empty() && add_model_changes(&history.entries, &order, certain_before, known);
             (Decision::Valid(order), is_extended)
         }
         Decision::Violation(mut anomaly) if !watches.is_empty() => {
@@ -83,7 +86,7 @@ pub(super) fn decide(
 }
 
 /// Adds the model's changes before a revision to `known`. Returns true if one of them is new.
-fn learn(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut Changes) -> bool {
+fn add_model_changes(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut Changes) -> bool {
     let mut state = EtcdKv::default();
     // By revision: the operation that created it.
     let mut makers = vec![0; 2];
@@ -106,7 +109,7 @@ fn learn(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut Ch
 }
 
 /// Returns the revisions that indeterminate requests may have created, sorted.
-fn gaps(entries: &[Entry<EtcdKv>]) -> Vec<u64> {
+fn unacknowledged_revisions(entries: &[Entry<EtcdKv>]) -> Vec<u64> {
     let changes = entries.iter().filter(|entry| !entry.class().is_read());
     let acknowledged: BTreeSet<u64> = changes.clone().filter_map(revision_of).collect();
     let indeterminate = changes.filter(|entry| !entry.is_required()).count();
@@ -129,7 +132,7 @@ impl<'a> UnchangedKeys<'a> {
         let mut watches: BTreeMap<u64, Vec<&Watch>> = BTreeMap::new();
         for watch in all.iter().filter(|watch| watch.without == [false; 2]) {
             let from = gaps.partition_point(|gap| *gap < unsigned(watch.first));
-            let reached = unsigned(watch.reached());
+            let reached = unsigned(watch.delivered_revision());
             for gap in gaps[from..].iter().take_while(|gap| **gap <= reached) {
                 watches.entry(*gap).or_default().push(watch);
             }
@@ -156,7 +159,7 @@ impl<'a> UnchangedKeys<'a> {
 fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv>> {
     let mut by_end: Vec<&Watch> = watches.iter().collect();
     by_end.sort_by_key(|watch| operations[watch.operation].completed);
-    let mut seen: QuickMap<(u64, &str), Vec<Option<Kv>>> = QuickMap::default();
+    let mut seen: FastHashMap<(u64, &str), Vec<Option<Kv>>> = FastHashMap::default();
     let mut entries = Vec::new();
     for watch in by_end {
         let stream = &operations[watch.operation];
@@ -181,7 +184,7 @@ fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv
             });
         };
         for event in watch.events() {
-            for (revision, kv) in states(event) {
+            for (revision, kv) in key_states_in_event(event) {
                 let earlier = seen.entry((revision, event.key.as_str())).or_default();
                 if !earlier.contains(&kv) {
                     earlier.push(kv.clone());
@@ -203,7 +206,7 @@ fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv
 }
 
 /// Returns the states of its key that an event shows, each with its revision; `None` where the key is absent.
-fn states(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<Kv>)> {
+fn key_states_in_event(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<Kv>)> {
     let revision = unsigned(event.revision);
     let unknown = Kv {
         key: event.key.as_str().into(),

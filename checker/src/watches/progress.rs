@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::read::{Changes, Response, Watch, WatchEvent};
-use super::{GuaranteeViolation, change};
+use super::{GuaranteeViolation, describe_change};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let mut received: BTreeSet<(i64, &str)> = BTreeSet::new();
@@ -15,22 +15,25 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         match response {
             Response::Events(events) => {
                 if let Some(late) = events.iter().find(|event| event.revision <= reached) {
-                    return Some(GuaranteeViolation::new(late.revision, ahead(reached, late)));
+                    return Some(GuaranteeViolation::new(
+                        late.revision,
+                        describe_early_progress(reached, late),
+                    ));
                 }
                 received.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
             }
             Response::Progress(revision) if *revision > reached => {
                 let mut changes = known.changes(&watch.range, watch.first.max(reached + 1), *revision);
                 let missing = changes.find(|(revision, key, fact)| {
-                    watch.wants(fact.value.as_ref()) && !received.contains(&(*revision, *key))
+                    watch.passes_filters(fact.value.as_ref()) && !received.contains(&(*revision, *key))
                 });
                 if let Some((missed, key, fact)) = missing {
-                    let what = change(key, fact.value.as_ref());
+                    let what = describe_change(key, fact.value.as_ref());
                     let sentence = match watch
                         .events()
                         .find(|event| (event.revision, event.key.as_str()) == (missed, key))
                     {
-                        Some(late) => ahead(*revision, late),
+                        Some(late) => describe_early_progress(*revision, late),
                         None => format!(
                             "received a progress notification for revision {revision}, but never received the \
                              event at revision {missed} ({what})"
@@ -46,6 +49,6 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
     None
 }
 
-fn ahead(reached: i64, late: &WatchEvent) -> String {
+fn describe_early_progress(reached: i64, late: &WatchEvent) -> String {
     format!("received a progress notification for revision {reached} before it received {late}")
 }

@@ -11,7 +11,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use tribunal_history::{Ending, Operation, Value};
 
-use super::{SPECIFICATION, change};
+use super::{SPECIFICATION, describe_change};
 use crate::spec::fields::{list, text};
 use crate::spec::{Fields, ParseOperation};
 
@@ -34,7 +34,7 @@ const DEPTH_MAX: usize = 16;
 
 /// A change of a key, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fact {
+pub struct KnownChange {
     /// The new value; none for a delete.
     pub value: Option<Value>,
     /// Index of the operation that shows it.
@@ -45,7 +45,7 @@ pub struct Fact {
 #[derive(Debug, Default)]
 pub struct Changes {
     /// The changes, by key and by revision.
-    keys: BTreeMap<String, BTreeMap<i64, Fact>>,
+    keys: BTreeMap<String, BTreeMap<i64, KnownChange>>,
     /// Revisions of which every change is known, with the operation that made them and the keys that it changed.
     pub whole: BTreeMap<i64, (usize, Vec<String>)>,
     /// The contents of ranges at a revision, from answers.
@@ -87,7 +87,7 @@ impl Range {
 
 impl Changes {
     /// Returns the change of a key at a revision.
-    pub fn at(&self, key: &str, revision: i64) -> Option<&Fact> {
+    pub fn at(&self, key: &str, revision: i64) -> Option<&KnownChange> {
         self.keys.get(key)?.get(&revision)
     }
 
@@ -97,7 +97,7 @@ impl Changes {
         range: &'a Range,
         from: i64,
         to: i64,
-    ) -> impl Iterator<Item = (i64, &'a str, &'a Fact)> {
+    ) -> impl Iterator<Item = (i64, &'a str, &'a KnownChange)> {
         let first = self.keys.range(range.key.clone()..);
         let keys = first.take_while(|(key, _)| range.contains(key));
         keys.flat_map(move |(key, changes)| {
@@ -108,14 +108,14 @@ impl Changes {
     }
 
     /// Returns the first change of a key between two revisions, if it is known.
-    pub fn between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &Fact)> {
+    pub fn between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &KnownChange)> {
         let mut changes = self.keys.get(key)?.range((Excluded(after), Unbounded));
         let (revision, fact) = changes.next()?;
         (*revision < before).then_some((*revision, fact))
     }
 
     /// Returns the last revision before another one at which a key was set to a value, if it is known.
-    pub fn written(&self, key: &str, value: Option<&Value>, before: i64) -> Option<i64> {
+    pub fn last_revision_with_value(&self, key: &str, value: Option<&Value>, before: i64) -> Option<i64> {
         let mut changes = self.keys.get(key)?.range(..before).rev();
         changes
             .find(|(_, fact)| fact.value.as_ref() == value)
@@ -128,11 +128,11 @@ impl Changes {
             return;
         }
         let changes = self.keys.entry(key.to_owned()).or_default();
-        changes.entry(revision).or_insert(Fact { value, shown_by });
+        changes.entry(revision).or_insert(KnownChange { value, shown_by });
     }
 
     /// Records a key in a response.
-    fn shown(&mut self, kv: &Kv, shown_by: usize) {
+    fn record_kv(&mut self, kv: &Kv, shown_by: usize) {
         // A key without its value would look like a deleted one.
         if kv.value.is_some() {
             self.add(&kv.key, kv.modified, kv.value.clone(), shown_by);
@@ -183,7 +183,7 @@ impl WatchEvent {
 
 impl fmt::Display for WatchEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = change(&self.key, self.value.as_ref());
+        let what = describe_change(&self.key, self.value.as_ref());
         write!(f, "the event at revision {} ({what})", self.revision)
     }
 }
@@ -242,7 +242,7 @@ impl Watch {
     }
 
     /// Returns the revision up to which the watch claims to have delivered every event.
-    pub fn reached(&self) -> i64 {
+    pub fn delivered_revision(&self) -> i64 {
         let last = self
             .events()
             .next_back()
@@ -259,7 +259,7 @@ impl Watch {
     }
 
     /// Returns whether the filters of the watch let a change with this value pass.
-    pub fn wants(&self, value: Option<&Value>) -> bool {
+    pub fn passes_filters(&self, value: Option<&Value>) -> bool {
         !self.without[usize::from(value.is_none())]
     }
 }
@@ -275,7 +275,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
         let fields = Fields::named(SPECIFICATION, operation);
         let is_answered = operation.ending == Ending::Ok;
         let read = match operation.function.as_str() {
-            "watch" if is_answered => stream(operation, index).map(|mut read| watches.append(&mut read)),
+            "watch" if is_answered => parse_stream(operation, index).map(|mut read| watches.append(&mut read)),
             "put" | "delete" | "txn" | "range" if is_answered => {
                 let mut answered = KeyResponse {
                     operation: index,
@@ -283,7 +283,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
                     changed: Some(Vec::new()),
                 };
                 let request = (operation.function.as_str(), &operation.input);
-                let read = answer(&mut known, &mut answered, request, &operation.output, DEPTH_MAX);
+                let read = record_response_changes(&mut known, &mut answered, request, &operation.output, DEPTH_MAX);
                 if let Some(changed) = answered.changed.filter(|changed| !changed.is_empty()) {
                     known.whole.insert(answered.revision, (index, changed));
                 }
@@ -303,7 +303,7 @@ pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOper
         for event in watch.events() {
             known.add(&event.key, event.revision, event.value.clone(), watch.operation);
             if let Some(before) = &event.before {
-                known.shown(before, watch.operation);
+                known.record_kv(before, watch.operation);
             }
         }
     }
@@ -329,7 +329,7 @@ impl KeyResponse {
 
 /// Records the changes in the response to a request, or to a part of a transaction. None if it is not in the recorded
 /// format.
-fn answer(
+fn record_response_changes(
     known: &mut Changes,
     answered: &mut KeyResponse,
     (function, input): (&str, &Value),
@@ -339,7 +339,7 @@ fn answer(
     match function {
         "put" => {
             if let Value::List(_) = output {
-                known.shown(&kv(output)?, answered.operation);
+                known.record_kv(&parse_kv(output)?, answered.operation);
             }
             if input.get("ignore_value").is_some() {
                 // The response does not hold the value that was kept.
@@ -352,8 +352,8 @@ fn answer(
         "delete" => {
             let previous = output.get("prev").map_or(Some(&[][..]), list)?;
             for before in previous {
-                let before = kv(before)?;
-                known.shown(&before, answered.operation);
+                let before = parse_kv(before)?;
+                known.record_kv(&before, answered.operation);
                 answered.changes(known, &before.key, None);
             }
             if number(output, "deleted") > 0 && previous.is_empty() {
@@ -364,9 +364,9 @@ fn answer(
             }
         }
         "range" => {
-            let kvs: Vec<Kv> = list(output.get("kvs")?)?.iter().map(kv).collect::<Option<_>>()?;
+            let kvs: Vec<Kv> = list(output.get("kvs")?)?.iter().map(parse_kv).collect::<Option<_>>()?;
             if input.get("keys_only").is_none() {
-                kvs.iter().for_each(|kv| known.shown(kv, answered.operation));
+                kvs.iter().for_each(|kv| known.record_kv(kv, answered.operation));
             }
             // In a transaction, a range may see earlier changes of the transaction. Reports of other tools do not hold
             // the revision of a serializable range.
@@ -377,7 +377,7 @@ fn answer(
             if at > 0 && depth == DEPTH_MAX && PARTS.iter().all(|name| input.get(name).is_none()) {
                 known.lists.push(List {
                     operation: answered.operation,
-                    range: range(input)?,
+                    range: parse_range(input)?,
                     revision: at,
                     values: kvs.into_iter().filter_map(|kv| Some((kv.key, kv.value?))).collect(),
                 });
@@ -390,7 +390,7 @@ fn answer(
             let answers = output.get("answers").or_else(|| output.get("responses"))?;
             for (part, output) in parts.iter().zip(list(answers)?) {
                 let Value::Map(part) = part else { return None };
-                answer(known, answered, part.iter().next()?, output, depth)?;
+                record_response_changes(known, answered, part.iter().next()?, output, depth)?;
             }
         }
         _ => return None,
@@ -399,7 +399,7 @@ fn answer(
 }
 
 /// Returns the watches of a stream with their responses. Watches that were never created are left out.
-pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
+pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
     let requested = list(operation.input.get("watches")?)?;
     let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
     for response in list(operation.output.get("responses")?)? {
@@ -419,7 +419,7 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
             if response.get("created").is_some() && response.get("canceled").is_none() {
                 watches[number_of] = Some(Watch {
                     is_canceled_by_client: operation.input.get("cancel").is_some(),
-                    ..created(input, (index, id), revision)?
+                    ..new_watch(input, (index, id), revision)?
                 });
             }
             continue;
@@ -429,7 +429,7 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
         if compacted > 0 {
             watch.responses.push(Response::Compacted(compacted));
         } else if let Some(events) = response.get("events") {
-            let mut events: Vec<WatchEvent> = list(events)?.iter().map(event).collect::<Option<_>>()?;
+            let mut events: Vec<WatchEvent> = list(events)?.iter().map(parse_event).collect::<Option<_>>()?;
             if was_over && watch.after_cancel.is_none() {
                 watch.after_cancel = events.first().cloned();
             }
@@ -453,13 +453,13 @@ pub fn stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
 }
 
 /// Returns a new watch without responses.
-fn created(input: &Value, (operation, id): (usize, i64), revision: i64) -> Option<Watch> {
+fn new_watch(input: &Value, (operation, id): (usize, i64), revision: i64) -> Option<Watch> {
     let filters = input.get("without").map_or(Some(&[][..]), list)?;
     let is_without = |kind: &str| filters.iter().any(|filter| filter.as_text() == Some(kind));
     Some(Watch {
         operation,
         id,
-        range: range(input)?,
+        range: parse_range(input)?,
         // Without a start revision, a watch starts after the revision in the answer at the latest.
         first: match number(input, "revision") {
             0 => revision.saturating_add(1),
@@ -478,10 +478,12 @@ fn created(input: &Value, (operation, id): (usize, i64), revision: i64) -> Optio
     })
 }
 
-fn event(event: &Value) -> Option<WatchEvent> {
-    let before = event.get("prev").map_or(Some(None), |before| kv(before).map(Some))?;
+fn parse_event(event: &Value) -> Option<WatchEvent> {
+    let before = event
+        .get("prev")
+        .map_or(Some(None), |before| parse_kv(before).map(Some))?;
     if let Some(put) = event.get("put") {
-        let kv = kv(put)?;
+        let kv = parse_kv(put)?;
         return Some(WatchEvent {
             revision: kv.modified,
             created: kv.created,
@@ -506,7 +508,7 @@ fn event(event: &Value) -> Option<WatchEvent> {
     })
 }
 
-fn kv(value: &Value) -> Option<Kv> {
+fn parse_kv(value: &Value) -> Option<Kv> {
     if let Value::Map(fields) = value {
         return Some(Kv {
             key: text(value, "key")?.to_owned(),
@@ -530,7 +532,7 @@ fn kv(value: &Value) -> Option<Kv> {
     })
 }
 
-fn range(input: &Value) -> Option<Range> {
+fn parse_range(input: &Value) -> Option<Range> {
     // An empty key stands for the smallest one.
     let key = match text(input, "key")? {
         "" => "\0",

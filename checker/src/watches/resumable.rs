@@ -7,7 +7,7 @@
 //! other watch that shows a change before the first event.
 
 use super::read::{Changes, Response, Watch};
-use super::{GuaranteeViolation, change, missed};
+use super::{GuaranteeViolation, describe_change, missed_changes};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     let refused = watch.responses.iter().find_map(|response| match response {
@@ -34,8 +34,8 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         ));
     }
     let first = watch.events().next()?.revision;
-    let (revision, key, fact) = missed(watch, known).find(|(revision, ..)| *revision < first)?;
-    let what = change(key, fact.value.as_ref());
+    let (revision, key, fact) = missed_changes(watch, known).find(|(revision, ..)| *revision < first)?;
+    let what = describe_change(key, fact.value.as_ref());
     let what =
         format!("never received the event at revision {revision} ({what}); its first event was at revision {first}");
     Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))

@@ -9,7 +9,7 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation};
 
 use super::read::{Changes, Watch, number};
-use super::{GuaranteeViolation, Violations, change};
+use super::{GuaranteeViolation, Violations, describe_change};
 use crate::explain::{Anomaly, seconds};
 use crate::faults::{self, Periods};
 
@@ -53,7 +53,7 @@ pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[
         let applied = of_node[..of_node.partition_point(|(_, one)| one.completed_ns <= applied_by)].last();
         if let Some(broken) = applied
             .filter(|(_, one)| is_calm_since(one))
-            .and_then(|one| replayed(watch, *one))
+            .and_then(|one| find_replayed_event(watch, *one))
         {
             found
                 .entry(AnomalyClass::WatchBeforeStart)
@@ -70,7 +70,7 @@ pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[
 }
 
 /// Finds an event of a watch from the present that is no newer than a response that its member gave long before.
-fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<GuaranteeViolation> {
+fn find_replayed_event(watch: &Watch, (index, response): (usize, &Operation)) -> Option<GuaranteeViolation> {
     let applied = response.revision?.0.min(watch.created);
     let old = watch
         .events()
@@ -86,24 +86,24 @@ fn replayed(watch: &Watch, (index, response): (usize, &Operation)) -> Option<Gua
 
 /// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
 fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &Changes) -> Option<GuaranteeViolation> {
-    let listened = listened_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
+    let listened = listen_duration_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
     let pending = known.changes(
         &watch.range,
-        watch.first.max(watch.reached().saturating_add(1)),
+        watch.first.max(watch.delivered_revision().saturating_add(1)),
         watch.created,
     );
-    let wanted = pending.filter(|(.., fact)| watch.wants(fact.value.as_ref()));
+    let wanted = pending.filter(|(.., fact)| watch.passes_filters(fact.value.as_ref()));
     let (revision, key, fact) = wanted.min_by_key(|(revision, ..)| *revision)?;
     let what = format!(
         "stayed open for {} with no fault active, but never received the event at revision {revision} ({})",
         seconds(listened),
-        change(key, fact.value.as_ref())
+        describe_change(key, fact.value.as_ref())
     );
     Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
 }
 
 /// Returns how long the client of a stream listened; `None` if the stream broke or the client stopped early.
-fn listened_ns(stream: &Operation) -> Option<u64> {
+fn listen_duration_ns(stream: &Operation) -> Option<u64> {
     let is_intact = stream.ending == Ending::Ok && stream.output.get("broken").is_none();
     let planned = u64::try_from(number(&stream.input, "ms"))
         .ok()?
@@ -138,12 +138,14 @@ pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
         for index in streams {
             let stream = &operations[index];
             until = number(&stream.input, "until");
-            let watches = super::read::stream(stream, index).unwrap_or_default();
-            let now = watches.iter().map(Watch::reached).max().unwrap_or(0);
+            let watches = super::read::parse_stream(stream, index).unwrap_or_default();
+            let now = watches.iter().map(Watch::delivered_revision).max().unwrap_or(0);
             if now > reached {
                 reached = now;
                 silent = Vec::new();
-            } else if let Some(listened) = listened_ns(stream).filter(|listened| *listened >= FINAL_LISTENS_MIN_NS) {
+            } else if let Some(listened) =
+                listen_duration_ns(stream).filter(|listened| *listened >= FINAL_LISTENS_MIN_NS)
+            {
                 silent.push((index, listened));
             }
         }

@@ -47,7 +47,7 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Guarante
         let mut compare = |view: &View, until: i64| {
             while let Some(list) = later.next_if(|list| list.revision < until) {
                 compared += 1;
-                if let Some(difference) = difference(view, &list.values) {
+                if let Some(difference) = describe_first_difference(view, &list.values) {
                     let at = list.revision;
                     let what = format!(
                         "diverged from the store: after its events were applied to the initial list, \
@@ -79,7 +79,7 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Guarante
 }
 
 /// Describes the first key that differs between a view and the store.
-fn difference(view: &View, store: &View) -> Option<String> {
+fn describe_first_difference(view: &View, store: &View) -> Option<String> {
     let is = |value: Option<&Value>| value.map_or_else(|| "absent".to_owned(), Value::to_string);
     let mut keys = view.keys().chain(store.keys());
     let key = keys.find(|key| view.get(*key) != store.get(*key))?;

@@ -3,8 +3,8 @@
 //! is checked by revisions.
 //!
 //! These checks require that each value is written once. If that does not hold, or if operations hide their values, a
-//! linearization or a sequential order (`states`) is searched for, either of which implies the model. Without one,
-//! sequential consistency is violated, and a session guarantee is unknown.
+//! linearization or a sequential order (`state_search`) is searched for, either of which implies the model. Without
+//! one, sequential consistency is violated, and a session guarantee is unknown.
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
@@ -23,13 +23,13 @@ use crate::verdict::{CheckError, HistoryVerdict, Options};
 mod sequential;
 pub(crate) mod serializable_reads;
 mod sessions;
-mod states;
+mod state_search;
 pub(crate) mod ties;
 mod values;
 
-use sequential::Answer;
+use sequential::OrderResult;
 use sessions::{Cycle, OrderReason};
-use states::SearchResult;
+use state_search::SearchResult;
 use values::{Action, Values, ValuesProblem};
 
 /// Checks `events` by a specification under a model that is weaker than linearizability.
@@ -58,7 +58,7 @@ pub(crate) fn check(
                 .filter_map(|entry| Some((&entry.op, entry.ret.as_ref()?)));
             let reads = observed.filter(|(op, ret)| reader.observes(op, ret)).count();
             let mut verdict = case.initial_verdict(partitions.len(), reads);
-            case.by_states(&partitions, &why, &mut verdict);
+            case.check_by_state_search(&partitions, &why, &mut verdict);
             return Ok(verdict);
         }
         Err(ValuesProblem::Unwritten {
@@ -68,7 +68,7 @@ pub(crate) fn check(
             value,
         }) => {
             let mut verdict = case.initial_verdict(partitions.len(), 1);
-            case.unwritten(&mut verdict, reader, failed, &key, &value);
+            case.report_unwritten_value(&mut verdict, reader, failed, &key, &value);
             return Ok(verdict);
         }
     };
@@ -80,8 +80,8 @@ pub(crate) fn check(
     let mut verdict = case.initial_verdict(partitions.len(), reads);
     match model {
         _ if reads == 0 => verdict.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
-        Consistency::Sequential => case.sequential(&values, &mut verdict),
-        _ => case.sessions(&values, &mut verdict),
+        Consistency::Sequential => case.check_sequential(&values, &mut verdict),
+        _ => case.check_session_guarantee(&values, &mut verdict),
     }
     Ok(verdict)
 }
@@ -104,13 +104,20 @@ impl WeakModelCheck<'_> {
                 Consistency::Sequential => "dependencies, depth first".to_owned(),
                 _ => "versions".to_owned(),
             },
-            ..HistoryVerdict::counted(self.specification.name(), self.model, self.operations)
+            ..HistoryVerdict::from_counts(self.specification.name(), self.model, self.operations)
         };
         verdict.detail = verdict.counts();
         verdict
     }
 
-    fn unwritten(&self, verdict: &mut HistoryVerdict, reader: usize, failed: Option<usize>, key: &str, value: &Value) {
+    fn report_unwritten_value(
+        &self,
+        verdict: &mut HistoryVerdict,
+        reader: usize,
+        failed: Option<usize>,
+        key: &str,
+        value: &Value,
+    ) {
         let read = self.describe(reader);
         let (class, sentence) = match failed {
             Some(failed) => (
@@ -126,24 +133,24 @@ impl WeakModelCheck<'_> {
             ),
         };
         let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
-        let finding = self.finding(anomaly.on(Some(key)).proved(true));
+        let finding = self.finding(anomaly.on(Some(key)).with_confirmation(true));
         verdict.conclude(Outcome::Fail, &format!("{key}: {}", class.title()));
         verdict.findings.push(finding);
     }
 
-    fn sessions(&self, values: &Values, verdict: &mut HistoryVerdict) {
+    fn check_session_guarantee(&self, values: &Values, verdict: &mut HistoryVerdict) {
         let cycles = sessions::cycles(values, self.model);
         if cycles.is_empty() {
             let why = "each key has a version order that agrees with what every client saw";
             return verdict.conclude(Outcome::Pass, why);
         }
         verdict.conclude(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
-        verdict.findings = cycles.iter().map(|cycle| self.cycle(values, cycle)).collect();
+        verdict.findings = cycles.iter().map(|cycle| self.cycle_finding(values, cycle)).collect();
         verdict.findings.sort_by_key(|finding| finding.time_ns);
         verdict.findings.truncate(self.options.findings_max);
     }
 
-    fn cycle(&self, values: &Values, cycle: &Cycle) -> Finding {
+    fn cycle_finding(&self, values: &Values, cycle: &Cycle) -> Finding {
         let key = &values.keys[cycle.key as usize];
         let all = &values.values[cycle.key as usize];
         let mut ids = Vec::new();
@@ -178,10 +185,10 @@ impl WeakModelCheck<'_> {
             self.model.violated()
         );
         let anomaly = Anomaly::new(AnomalyClass::SessionGuarantee, ids, sentence);
-        self.finding(anomaly.on(Some(key)).proved(true))
+        self.finding(anomaly.on(Some(key)).with_confirmation(true))
     }
 
-    fn sequential(&self, values: &Values, verdict: &mut HistoryVerdict) {
+    fn check_sequential(&self, values: &Values, verdict: &mut HistoryVerdict) {
         let steps = self.as_transactions(values);
         // This check only looks for a short explanation, so it must leave the time to the search below.
         let options = Options {
@@ -202,7 +209,7 @@ impl WeakModelCheck<'_> {
             verdict.findings = refuted
                 .findings
                 .into_iter()
-                .map(|finding| self.translated(finding))
+                .map(|finding| self.to_operation_finding(finding))
                 .collect();
             return;
         }
@@ -210,18 +217,18 @@ impl WeakModelCheck<'_> {
         let answer = sequential::search(values, self.operations, &mut budget);
         verdict.steps = verdict.steps.saturating_add(budget.steps_used());
         match answer {
-            Answer::Order(order) => match sequential::replay(values, &order) {
+            OrderResult::Order(order) => match sequential::replay(values, &order) {
                 Ok(()) => {
                     verdict.certificates_verified = 1;
                     verdict.conclude(Outcome::Pass, "a total order was verified by replay");
                 }
-                Err(error) => verdict.contradicted(&error),
+                Err(error) => verdict.record_internal_disagreement(&error.to_string()),
             },
-            Answer::None(blocked) => {
+            OrderResult::None(blocked) => {
                 let ids = blocked.iter().map(|index| values.done[*index].id);
-                self.not_sequential(ids.collect(), verdict);
+                self.report_not_sequential(ids.collect(), verdict);
             }
-            Answer::Open(limit) => {
+            OrderResult::Open(limit) => {
                 let why = format!(
                     "undecided after {}: raise {}",
                     plural(budget.steps_used(), "step"),
@@ -233,7 +240,7 @@ impl WeakModelCheck<'_> {
     }
 
     /// Checks a history whose values do not determine the dependencies, for the reason `why`.
-    fn by_states(&self, partitions: &[Partition<'_>], why: &str, verdict: &mut HistoryVerdict) {
+    fn check_by_state_search(&self, partitions: &[Partition<'_>], why: &str, verdict: &mut HistoryVerdict) {
         /// Steps for the attempt to linearize: in all, and for each operation.
         const STEPS: [u64; 2] = [1 << 20, 64];
         if verdict.reads == 0 {
@@ -255,11 +262,13 @@ impl WeakModelCheck<'_> {
             verdict.certificates_verified = decisions.len();
             return verdict.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
         }
-        match states::search(self.operations, partitions, false, &mut budget) {
+        match state_search::search(self.operations, partitions, false, &mut budget) {
             SearchResult::Order => {
                 verdict.conclude(Outcome::Pass, "found a total order that preserves each client's order")
             }
-            SearchResult::None(ids) if self.model == Consistency::Sequential => self.not_sequential(ids, verdict),
+            SearchResult::None(ids) if self.model == Consistency::Sequential => {
+                self.report_not_sequential(ids, verdict)
+            }
             SearchResult::None(_) => {
                 verdict.conclude(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
             }
@@ -269,7 +278,7 @@ impl WeakModelCheck<'_> {
     }
 
     /// Reports that no order exists, and that the search got stuck at these operations.
-    fn not_sequential(&self, ids: Vec<usize>, verdict: &mut HistoryVerdict) {
+    fn report_not_sequential(&self, ids: Vec<usize>, verdict: &mut HistoryVerdict) {
         verdict.conclude(Outcome::Fail, "an exhaustive search found no valid order");
         let sentence = format!(
             "No total order that preserves each client's order explains the results. In every order, at least \
@@ -314,7 +323,7 @@ impl WeakModelCheck<'_> {
     }
 
     /// Converts a finding about transactions to one about the original operations.
-    fn translated(&self, finding: Finding) -> Finding {
+    fn to_operation_finding(&self, finding: Finding) -> Finding {
         let drawn = finding.operations.iter().filter_map(|drawn| {
             let operation = self
                 .operations

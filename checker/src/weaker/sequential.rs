@@ -19,7 +19,7 @@ use crate::spec::fingerprint_of;
 
 /// The result of a search.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum OrderResult {
     /// An order of indexes into [`Values::done`] that explains everything.
     Order(Vec<usize>),
     /// There is no such order. Holds the operations that could not be linearized where the search got furthest.
@@ -36,7 +36,7 @@ struct OperationChain {
     after: Option<(usize, usize)>,
 }
 
-struct Frame {
+struct SearchFrame {
     /// Chains whose next operation is a write that fits.
     choices: std::vec::IntoIter<usize>,
     /// The operations linearized since the previous frame: the chain, and the previous value of the key.
@@ -61,18 +61,18 @@ struct Search<'a> {
 const STEPS_AT_ONCE: u64 = 1 << 12;
 
 /// Searches for an order.
-pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Budget) -> Answer {
+pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Budget) -> OrderResult {
     let mut search = Search::new(values, real_time_ranks(values, operations));
     let mut furthest = (0, Vec::new());
-    let first = search.read_all();
-    let mut frames = vec![Frame {
+    let first = search.linearize_legal_reads();
+    let mut frames = vec![SearchFrame {
         choices: search.choices().into_iter(),
         log: first,
     }];
     let mut steps = 0u64;
     loop {
         if search.order.len() == values.done.len() {
-            return Answer::Order(search.order);
+            return OrderResult::Order(search.order);
         }
         if search.order.len() >= furthest.0 {
             furthest = (search.order.len(), search.heads());
@@ -82,11 +82,11 @@ pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Bud
             let memory = search.known.len() as u64 * 40 + frames.len() as u64 * 64;
             budget.spend(STEPS_AT_ONCE);
             if let Some(limit) = budget.reached(memory) {
-                return Answer::Open(limit);
+                return OrderResult::Open(limit);
             }
         }
         let Some(frame) = frames.last_mut() else {
-            return Answer::None(furthest.1);
+            return OrderResult::None(furthest.1);
         };
         let Some(chain) = frame.choices.next() else {
             let log = std::mem::take(&mut frame.log);
@@ -95,10 +95,10 @@ pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Bud
             continue;
         };
         let mut log = vec![search.linearize(chain)];
-        log.extend(search.read_all());
-        if search.is_new() {
+        log.extend(search.linearize_legal_reads());
+        if search.is_unvisited() {
             let choices = search.choices().into_iter();
-            frames.push(Frame { choices, log });
+            frames.push(SearchFrame { choices, log });
         } else {
             search.undo(&log);
         }
@@ -123,7 +123,7 @@ fn real_time_ranks(values: &Values, operations: &[Operation]) -> Vec<u64> {
     for done in &values.done {
         let operation = &operations[done.id];
         let completed = operation.completed.filter(|_| done.is_certain);
-        for value in done.action.made().into_iter().chain(done.action.observed()) {
+        for value in done.action.written_value().into_iter().chain(done.action.observed()) {
             let (completion, invocation) = zones.entry((done.key, value)).or_insert((u64::MAX, 0));
             *completion = completed.map_or(*completion, |seq| seq.0.min(*completion));
             *invocation = operation.invoked.0.max(*invocation);
@@ -193,7 +193,7 @@ impl<'a> Search<'a> {
         (0..self.chains.len()).filter_map(|chain| self.head(chain)).collect()
     }
 
-    fn fits(&self, index: usize) -> bool {
+    fn is_legal_next(&self, index: usize) -> bool {
         let done = &self.values.done[index];
         let held = self.held[done.key as usize];
         if done.action.observed().is_some_and(|value| value != held) {
@@ -216,7 +216,7 @@ impl<'a> Search<'a> {
         if let Some(value) = done.action.observed() {
             self.readers[key][value as usize] -= 1;
         }
-        if let Some(value) = done.action.made() {
+        if let Some(value) = done.action.written_value() {
             self.held[key] = value;
         }
         self.order.push(self.chains[chain].operations[self.positions[chain]]);
@@ -238,14 +238,14 @@ impl<'a> Search<'a> {
     }
 
     /// Linearizes reads that fit until there are none left.
-    fn read_all(&mut self) -> Vec<(usize, u32)> {
+    fn linearize_legal_reads(&mut self) -> Vec<(usize, u32)> {
         let mut log = Vec::new();
         loop {
             let before = log.len();
             for chain in 0..self.chains.len() {
                 while let Some(index) = self.head(chain) {
                     let is_read = matches!(self.values.done[index].action, Action::Read(_));
-                    if !is_read || !self.fits(index) {
+                    if !is_read || !self.is_legal_next(index) {
                         break;
                     }
                     log.push(self.linearize(chain));
@@ -261,21 +261,36 @@ impl<'a> Search<'a> {
     fn choices(&self) -> Vec<usize> {
         let mut choices: Vec<(usize, usize)> = (0..self.chains.len())
             .filter_map(|chain| Some((self.head(chain)?, chain)))
-            .filter(|(index, _)| self.fits(*index))
+            .filter(|(index, _)| self.is_legal_next(*index))
             .collect();
         choices.sort_unstable_by_key(|(index, _)| (self.ranks[*index], *index));
         choices.into_iter().map(|(_, chain)| chain).collect()
     }
 
     /// Returns whether this state was not visited before.
-    fn is_new(&mut self) -> bool {
+    fn is_unvisited(&mut self) -> bool {
         self.known.insert(fingerprint_of(&(&self.positions, &self.held)))
     }
 }
 
+/// The reason why an order does not explain the history.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayError {
+    #[error("the order refers to an operation that does not exist")]
+    UnknownOperation,
+    #[error("the order has operation {0} twice")]
+    Duplicate(usize),
+    #[error("the order swaps operations {0} and {1} of one client")]
+    Reordered(usize, usize),
+    #[error("operation {0} would return a different value")]
+    WrongResult(usize),
+    #[error("the order omits operation {0}")]
+    Omitted(usize),
+}
+
 /// Replays an order. It must contain every operation once and preserve the order of each client, and each operation
 /// must observe the current value.
-pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), String> {
+pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), ReplayError> {
     let mut linearized = vec![false; values.done.len()];
     let mut held: BTreeMap<u32, u32> = BTreeMap::new();
     let mut last: BTreeMap<ProcessId, usize> = BTreeMap::new();
@@ -287,26 +302,23 @@ pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), String> {
         })
         .collect();
     for &index in order {
-        let done = values
-            .done
-            .get(index)
-            .ok_or("the order refers to an operation that does not exist")?;
+        let done = values.done.get(index).ok_or(ReplayError::UnknownOperation)?;
         if std::mem::replace(&mut linearized[index], true) {
-            return Err(format!("the order has operation {index} twice"));
+            return Err(ReplayError::Duplicate(index));
         }
         if let Some(before) = before[index].filter(|before| !linearized[*before]) {
-            return Err(format!("the order swaps operations {before} and {index} of one client"));
+            return Err(ReplayError::Reordered(before, index));
         }
         let held = held.entry(done.key).or_insert(0);
         if done.action.observed().is_some_and(|value| value != *held) {
-            return Err(format!("operation {index} would return a different value"));
+            return Err(ReplayError::WrongResult(index));
         }
-        if let Some(value) = done.action.made() {
+        if let Some(value) = done.action.written_value() {
             *held = value;
         }
     }
     match linearized.iter().position(|linearized| !linearized) {
-        Some(missing) => Err(format!("the order omits operation {missing}")),
+        Some(missing) => Err(ReplayError::Omitted(missing)),
         None => Ok(()),
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn without_serializable_marks(events: &[Event]) -> Vec<Event> {
 }
 
 /// Restores the original requests, with their marks, in `findings`.
-pub(crate) fn mark_again(findings: &mut [Finding], events: &[Event]) {
+pub(crate) fn restore_serializable_marks(findings: &mut [Finding], events: &[Event]) {
     for drawn in findings.iter_mut().flat_map(|finding| &mut finding.operations) {
         let invocation = events.iter().find_map(|event| match event {
             Event::Invoke(invocation) if invocation.seq == drawn.invoked => Some(invocation),
@@ -49,14 +49,16 @@ fn without_marks(request: &Value) -> Value {
     };
     let kept = fields.iter().filter(|(name, _)| *name != "serializable");
     let kept = kept.map(|(name, value)| match (name, value) {
-        ("then" | "else", Value::List(requests)) => (name, Value::List(requests.iter().map(inner).collect())),
+        ("then" | "else", Value::List(requests)) => {
+            (name, Value::List(requests.iter().map(nested_without_marks).collect()))
+        }
         _ => (name, value.clone()),
     });
     Value::Map(kept.collect())
 }
 
 /// Does the same for a request in a txn, which is wrapped in its kind.
-fn inner(request: &Value) -> Value {
+fn nested_without_marks(request: &Value) -> Value {
     match request {
         Value::Map(kinds) => Value::Map(kinds.iter().map(|(kind, input)| (kind, without_marks(input))).collect()),
         other => other.clone(),

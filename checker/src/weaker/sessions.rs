@@ -18,7 +18,7 @@ use tribunal_history::ProcessId;
 
 use super::values::{Action, Values};
 use crate::consistency::Consistency;
-use crate::transactions::graph::{Builder, NO_KEY, View, components, kind};
+use crate::transactions::graph::{GraphBuilder, GraphView, NO_KEY, components, kind};
 
 /// The reason why one version is older than another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl VersionOrder {
         }
     }
 
-    fn helper(&mut self) -> u32 {
+    fn add_helper_node(&mut self) -> u32 {
         self.edges.push(Vec::new());
         self.edges.len() as u32 - 1
     }
@@ -61,11 +61,11 @@ impl VersionOrder {
 
 /// Returns the shortest cycle of versions for each key that has one.
 pub(super) fn cycles(values: &Values, guarantee: Consistency) -> Vec<Cycle> {
-    let older = order(values, guarantee);
+    let older = version_orders(values, guarantee);
     (0..)
         .zip(&older)
         .filter_map(|(key, older)| {
-            let steps = shortest(older)?;
+            let steps = shortest_cycle(older)?;
             Some(Cycle { key, steps })
         })
         .collect()
@@ -85,7 +85,7 @@ struct Session {
 /// Stands for an operation that the other end of an edge through a helper names.
 const ELSEWHERE: usize = usize::MAX;
 
-fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
+fn version_orders(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
     let of_key = |all: &Vec<tribunal_history::Value>| VersionOrder {
         edges: vec![Vec::new(); all.len()],
         versions: all.len() as u32,
@@ -94,7 +94,7 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
     let mut sessions: BTreeMap<(ProcessId, u32), Session> = BTreeMap::new();
     for done in &values.done {
         let older = &mut older[done.key as usize];
-        if let Some(made) = done.action.made() {
+        if let Some(made) = done.action.written_value() {
             older.add(0, made, OrderReason::Initial);
         }
         if let Action::Update(from, to) = done.action {
@@ -103,16 +103,16 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
         let session = sessions.entry((done.process, done.key)).or_default();
         let now = match guarantee {
             Consistency::MonotonicReads | Consistency::ReadYourWrites => done.action.observed(),
-            _ => done.action.made(),
+            _ => done.action.written_value(),
         };
         let next = match guarantee {
             Consistency::MonotonicReads | Consistency::WritesFollowReads => done.action.observed(),
-            _ => done.action.made(),
+            _ => done.action.written_value(),
         };
         // Successive reads order each other, and so do successive writes: the last one is enough.
         let is_chain = matches!(guarantee, Consistency::MonotonicReads | Consistency::MonotonicWrites);
         if let Some(now) = now {
-            session.lead_to(older, now, done.id, is_chain, guarantee == Consistency::ReadYourWrites);
+            session.order_before(older, now, done.id, is_chain, guarantee == Consistency::ReadYourWrites);
         }
         // An indeterminate operation may have taken effect after the client's next one.
         if let Some(next) = next.filter(|_| done.is_certain) {
@@ -124,7 +124,7 @@ fn order(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
 
 impl Session {
     /// Makes all earlier versions older than `now`.
-    fn lead_to(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool, lists_writes: bool) {
+    fn order_before(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool, lists_writes: bool) {
         let Some((last, by)) = self.before.last() else { return };
         if is_chain {
             older.add(*last, now, OrderReason::Session(*by, id));
@@ -157,7 +157,7 @@ impl Session {
         if self.indexes.contains_key(&value) {
             return;
         }
-        let helper = older.helper();
+        let helper = older.add_helper_node();
         if let Some(last) = self.helpers.last() {
             older.add(*last, helper, OrderReason::Session(ELSEWHERE, ELSEWHERE));
         }
@@ -169,9 +169,13 @@ impl Session {
 }
 
 /// Returns the shortest cycle, searching breadth first from each version that may be in one.
-fn shortest(older: &VersionOrder) -> Option<Vec<(u32, OrderReason)>> {
-    let starts = in_cycles(older).into_iter().filter(|start| *start < older.versions);
-    let cycles = starts.filter_map(|start| through(older, start)).take(STARTS_MAX);
+fn shortest_cycle(older: &VersionOrder) -> Option<Vec<(u32, OrderReason)>> {
+    let starts = nodes_in_cycles(older)
+        .into_iter()
+        .filter(|start| *start < older.versions);
+    let cycles = starts
+        .filter_map(|start| shortest_cycle_through(older, start))
+        .take(STARTS_MAX);
     // No cycle is shorter than two versions.
     let cycles = cycles.take_while_inclusive(|steps| steps.len() > 2);
     cycles.min_by_key(Vec::len)
@@ -181,14 +185,14 @@ fn shortest(older: &VersionOrder) -> Option<Vec<(u32, OrderReason)>> {
 const STARTS_MAX: usize = 256;
 
 /// Returns the nodes that are in cycles.
-fn in_cycles(older: &VersionOrder) -> Vec<u32> {
-    let mut builder = Builder::new(older.edges.len());
+fn nodes_in_cycles(older: &VersionOrder) -> Vec<u32> {
+    let mut builder = GraphBuilder::new(older.edges.len());
     for (from, edges) in (0..).zip(&older.edges) {
         for (to, _) in edges {
-            builder.edge(from, *to, kind::WW, NO_KEY);
+            builder.add_edge(from, *to, kind::WW, NO_KEY);
         }
     }
-    let view = View {
+    let view = GraphView {
         kinds: kind::WW,
         is_split: false,
     };
@@ -197,7 +201,7 @@ fn in_cycles(older: &VersionOrder) -> Vec<u32> {
 }
 
 /// Returns the shortest cycle through a version, by the number of edges.
-fn through(older: &VersionOrder, start: u32) -> Option<Vec<(u32, OrderReason)>> {
+fn shortest_cycle_through(older: &VersionOrder, start: u32) -> Option<Vec<(u32, OrderReason)>> {
     let mut came: BTreeMap<u32, (u32, OrderReason)> = BTreeMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
@@ -211,7 +215,7 @@ fn through(older: &VersionOrder, start: u32) -> Option<Vec<(u32, OrderReason)>> 
                     at = from;
                 }
                 steps.reverse();
-                return Some(without_helpers(older, steps));
+                return Some(merge_helper_edges(older, steps));
             }
             if !came.contains_key(to) {
                 came.insert(*to, (node, *why));
@@ -223,7 +227,7 @@ fn through(older: &VersionOrder, start: u32) -> Option<Vec<(u32, OrderReason)>> 
 }
 
 /// Merges edges through helpers: the first one names the older operation, the last one the newer.
-fn without_helpers(older: &VersionOrder, steps: Vec<(u32, OrderReason)>) -> Vec<(u32, OrderReason)> {
+fn merge_helper_edges(older: &VersionOrder, steps: Vec<(u32, OrderReason)>) -> Vec<(u32, OrderReason)> {
     let mut merged: Vec<(u32, OrderReason)> = Vec::new();
     for (node, why) in steps {
         if node < older.versions {

@@ -11,11 +11,11 @@ use itertools::Itertools as _;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Value};
 
-use super::states::{self, SearchResult};
+use super::state_search::{self, SearchResult};
 use crate::budget::Budget;
 use crate::entries::read;
 use crate::explain::{Anomaly, client, draw, seconds};
-use crate::linearizability::{QuickMap, initial};
+use crate::linearizability::{FastHashMap, initial};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Class, Erased, ParseOperation, Spec as _};
 use crate::verdict::HistoryVerdict;
@@ -24,8 +24,8 @@ use crate::verdict::HistoryVerdict;
 const STEPS: [u64; 2] = [1 << 18, 64];
 
 /// Returns true if an operation overlaps a successful one of the same client.
-fn has_ties<'a>(mut operations: impl Iterator<Item = &'a Operation>) -> bool {
-    let mut ends = QuickMap::default();
+fn has_same_client_overlap<'a>(mut operations: impl Iterator<Item = &'a Operation>) -> bool {
+    let mut ends = FastHashMap::default();
     operations.any(|operation| {
         let end = ends.entry(operation.process).or_insert(None);
         let overlaps = *end > Some(operation.invoked);
@@ -44,7 +44,7 @@ pub(crate) fn check(
     budget: &Budget,
     verdict: &mut HistoryVerdict,
 ) -> Result<(), ParseOperation> {
-    if verdict.outcome != Outcome::Pass || !has_ties(operations.iter()) {
+    if verdict.outcome != Outcome::Pass || !has_same_client_overlap(operations.iter()) {
         return Ok(());
     }
 
@@ -57,13 +57,13 @@ pub(crate) fn check(
     let entries = read(reader, operations)?;
     let mut undecided = 0;
     for mut partition in entries.partitions() {
-        if !has_ties(partition.entries.iter().map(|entry| &operations[entry.id])) {
+        if !has_same_client_overlap(partition.entries.iter().map(|entry| &operations[entry.id])) {
             continue;
         }
 
         drop_unobserved_writes(&mut partition);
         let steps = (STEPS[0] + STEPS[1] * partition.entries.len() as u64) / step_cost(&partition);
-        match states::search(
+        match state_search::search(
             operations,
             std::slice::from_ref(&partition),
             true,

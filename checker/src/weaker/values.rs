@@ -30,7 +30,7 @@ impl Action {
     }
 
     /// Returns the value that the operation sets, if it does.
-    pub(super) fn made(self) -> Option<u32> {
+    pub(super) fn written_value(self) -> Option<u32> {
         match self {
             Self::Write(value) | Self::Update(_, value) => Some(value),
             Self::Read(_) => None,
@@ -122,7 +122,7 @@ impl Values {
                 class => classes.push((entry.id, class)),
             }
         }
-        without_impossible(operations, &values[0], &mut classes);
+        drop_impossible_cas(operations, &values[0], &mut classes);
         for (_, class) in &classes {
             let Some(made) = class.made() else { continue };
             let number = values.len() as u32;
@@ -165,7 +165,7 @@ impl Values {
                 (None, _) => {}
             }
         }
-        keep_seen(&mut done, values.len());
+        drop_unobserved_indeterminates(&mut done, values.len());
         self.keys.push(name);
         self.values.push(values);
         self.done.extend(done);
@@ -175,7 +175,7 @@ impl Values {
 
 /// Removes indeterminate compare-and-sets that cannot have succeeded, since no remaining operation can have written
 /// their expected value.
-fn without_impossible(operations: &[Operation], initial: &Value, classes: &mut Vec<(usize, Class)>) {
+fn drop_impossible_cas(operations: &[Operation], initial: &Value, classes: &mut Vec<(usize, Class)>) {
     loop {
         let before = classes.len();
         let made: BTreeSet<Value> = classes.iter().filter_map(|(_, class)| class.made().cloned()).collect();
@@ -193,10 +193,10 @@ fn without_impossible(operations: &[Operation], initial: &Value, classes: &mut V
 
 /// Removes indeterminate operations whose effect was not seen, directly or through a later compare-and-set.
 /// Indeterminate reads say nothing.
-fn keep_seen(done: &mut Vec<AppliedOperation>, values: usize) {
+fn drop_unobserved_indeterminates(done: &mut Vec<AppliedOperation>, values: usize) {
     let mut makers: Vec<Option<Action>> = vec![None; values];
     for operation in done.iter() {
-        if let Some(made) = operation.action.made() {
+        if let Some(made) = operation.action.written_value() {
             makers[made as usize] = Some(operation.action);
         }
     }
@@ -209,7 +209,10 @@ fn keep_seen(done: &mut Vec<AppliedOperation>, values: usize) {
         }
     }
     done.retain(|operation| {
-        let is_seen = operation.action.made().is_some_and(|made| seen.contains(&made));
+        let is_seen = operation
+            .action
+            .written_value()
+            .is_some_and(|made| seen.contains(&made));
         operation.is_certain || is_seen
     });
 }

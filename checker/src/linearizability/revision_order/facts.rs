@@ -8,15 +8,15 @@ use std::mem;
 
 use tribunal_history::Value;
 
-mod makers;
-mod needed;
+mod gap_candidates;
+mod required_state;
 
-use super::{Frame, Unchanged};
-use crate::linearizability::QuickMap;
+use super::{ForcedOrder, IsKeyUnchanged};
+use crate::linearizability::FastHashMap;
 use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
 
-pub use makers::WriteFootprint;
-pub use needed::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
+pub use gap_candidates::WriteFootprint;
+pub use required_state::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
 
 /// The state of a key at a revision, as a response shows it.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ pub struct HistoricalRead {
 #[derive(Debug, Default)]
 pub struct Facts<'a> {
     pub keys: Vec<&'a Key>,
-    numbers: QuickMap<&'a Key, u32>,
+    numbers: FastHashMap<&'a Key, u32>,
     /// The facts about each key, by revision.
     pub of: Vec<Vec<Fact<'a>>>,
     /// Position in the forced order of the response that is being read.
@@ -106,7 +106,7 @@ pub struct Facts<'a> {
 }
 
 /// Returns true if a comparison needs more than the value of a key, or its existence.
-fn names_number(compare: &Compare) -> bool {
+fn compares_metadata(compare: &Compare) -> bool {
     compare.target == Target::Lease || compare.target != Target::Value && compare.value != Value::Int(0)
 }
 
@@ -123,7 +123,7 @@ struct Change {
 pub const FEW_KEYS: usize = 64;
 
 impl<'a> Facts<'a> {
-    pub fn new(frame: &Frame<'a>, unchanged: &Unchanged<'_>) -> Self {
+    pub fn new(frame: &ForcedOrder<'a>, unchanged: &IsKeyUnchanged<'_>) -> Self {
         let mut facts = Self {
             gaps: frame.gaps.iter().map(|gap| gap.revision).collect(),
             ..Self::default()
@@ -135,8 +135,10 @@ impl<'a> Facts<'a> {
             .iter()
             .any(|entry| matches!(&entry.op, Op::Txn(txn) if txn.has(deletes_all)));
         for (_, txn) in frame.requests() {
-            txn.visit(&mut |_| {}, &mut |compare| facts.has_numbers |= names_number(compare));
-            txn.each(&mut |request| {
+            txn.visit(&mut |_| {}, &mut |compare| {
+                facts.has_numbers |= compares_metadata(compare)
+            });
+            txn.for_each_request(&mut |request| {
                 if let Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, .. } = request {
                     facts.number(key);
                 }
@@ -152,7 +154,7 @@ impl<'a> Facts<'a> {
                     before: revision - u64::from(ret.has_written()),
                     is_single: true,
                 };
-                facts.read(txn, ret, &change);
+                facts.record_response(txn, ret, &change);
             }
         }
         facts.past.sort_by_key(|past| past.revision);
@@ -178,8 +180,8 @@ impl<'a> Facts<'a> {
         facts.reach = vec![[WriteFootprint::ANY; 2]; frame.entries.len()];
         if facts.keys.len() <= FEW_KEYS {
             for &filler in &frame.fillers {
-                facts.reach[filler as usize] = match frame.act(filler) {
-                    Some(txn) => facts.reach_of(txn),
+                facts.reach[filler as usize] = match frame.filler_txn(filler) {
+                    Some(txn) => facts.write_footprints(txn),
                     None => {
                         [WriteFootprint {
                             puts: 0,
@@ -193,13 +195,13 @@ impl<'a> Facts<'a> {
         let mut known = 0;
         loop {
             facts.count_changes();
-            facts.find_makers(frame);
+            facts.find_gap_candidates(frame);
             let pins = facts.pins.iter().map(Vec::len).sum();
             if mem::replace(&mut known, pins) == pins {
                 break;
             }
         }
-        facts.dues = facts.find_dues(frame);
+        facts.dues = facts.find_next_read_values(frame);
         facts
     }
 
@@ -225,10 +227,10 @@ impl<'a> Facts<'a> {
     }
 
     /// Notes what a response says.
-    fn read(&mut self, txn: &'a Txn, ret: &'a TxnRet, change: &Change) {
+    fn record_response(&mut self, txn: &'a Txn, ret: &'a TxnRet, change: &Change) {
         let &Change { revision, before, .. } = change;
         for compare in &txn.compares {
-            self.has_numbers |= names_number(compare);
+            self.has_numbers |= compares_metadata(compare);
             if !ret.succeeded || compare.is != Comparison::Equal || compare.key.end.is_some() {
                 continue;
             }
@@ -246,21 +248,23 @@ impl<'a> Facts<'a> {
                 (Request::Range(_) | Request::Select(_), answer) => match request.revision() {
                     None if before < revision => {
                         // It may show the result of the change itself.
-                        for kv in answer.shown() {
-                            self.read_before(&kv.key, kv, revision);
+                        for kv in answer.kvs() {
+                            self.record_previous_state(&kv.key, kv, revision);
                         }
                     }
-                    None => self.read_range(request, answer, revision),
+                    None => self.record_range_response(request, answer, revision),
                     Some(revision) => {
-                        self.read_range(request, answer, revision);
-                        self.note_past(request, answer, revision);
+                        self.record_range_response(request, answer, revision);
+                        self.record_historical_read(request, answer, revision);
                     }
                 },
-                (Request::Txn(inner), Answer::Txn(ret)) => self.read(inner, ret, &Change { is_single, ..*change }),
+                (Request::Txn(inner), Answer::Txn(ret)) => {
+                    self.record_response(inner, ret, &Change { is_single, ..*change })
+                }
                 (Request::Put { key, .. } | Request::Edit { key, .. }, answer) => {
                     if let Answer::Put { prev: Some(prev) } = answer {
                         match prev {
-                            Some(kv) => self.read_before(key, kv, revision),
+                            Some(kv) => self.record_previous_state(key, kv, revision),
                             None if is_single => self.add(key, before, KeyState::Absent),
                             None => {}
                         }
@@ -274,7 +278,7 @@ impl<'a> Facts<'a> {
                 }
                 (Request::Delete { .. }, Answer::Delete { prev: Some(prev), .. }) => {
                     for kv in prev {
-                        self.read_before(&kv.key, kv, revision);
+                        self.record_previous_state(&kv.key, kv, revision);
                         self.add(&kv.key, revision, KeyState::Changed(None));
                     }
                 }
@@ -293,7 +297,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn note_past(&mut self, request: &Request, answer: &Answer, revision: u64) {
+    fn record_historical_read(&mut self, request: &Request, answer: &Answer, revision: u64) {
         // Without a gap the request itself shows whether the response is right.
         if self.gaps.is_empty() {
             return;
@@ -310,15 +314,15 @@ impl<'a> Facts<'a> {
     }
 
     /// Notes the state of a key before a change, unless the change itself produced it.
-    fn read_before(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
+    fn record_previous_state(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
         self.has_numbers |= kv.version.is_some();
         if kv.modified.is_some_and(|modified| modified < revision) {
-            self.show(key, kv, revision - 1);
+            self.record_key_state(key, kv, revision - 1);
         }
     }
 
     /// Notes the state of a key, and its creation if no one acknowledged that.
-    fn show(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
+    fn record_key_state(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
         self.has_numbers |= kv.version.is_some();
         self.add(key, revision, KeyState::Here(kv.value.as_ref(), Some(kv)));
         let created = kv.created.filter(|created| self.gaps.binary_search(created).is_ok());
@@ -330,17 +334,17 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn read_range(&mut self, request: &'a Request, answer: &'a Answer, revision: u64) {
-        let (Some(range), kvs) = (request.range(), answer.shown()) else {
+    fn record_range_response(&mut self, request: &'a Request, answer: &'a Answer, revision: u64) {
+        let (Some(range), kvs) = (request.range(), answer.kvs()) else {
             return;
         };
         for kv in kvs {
-            self.show(&kv.key, kv, revision);
+            self.record_key_state(&kv.key, kv, revision);
         }
         let is_filtered = matches!(request, Request::Select(select) if select.bounds != [0; 4]);
         let shows_all = !range.count_only && range.limit == 0 && !is_filtered;
         if shows_all && (range.end.is_none() || self.keys.len() <= FEW_KEYS) {
-            for key in self.within(&range.key, range.end.as_ref()) {
+            for key in self.keys_in_range(&range.key, range.end.as_ref()) {
                 if kvs.iter().all(|kv| kv.key != *key) {
                     self.add(key, revision, KeyState::Absent);
                 }
@@ -355,7 +359,7 @@ impl<'a> Facts<'a> {
         if end.is_some() && self.keys.len() > FEW_KEYS {
             return;
         }
-        let keys = self.within(first, end);
+        let keys = self.keys_in_range(first, end);
         let what = match count {
             0 => KeyState::Absent,
             all if all == keys.len() as u64 => KeyState::Here(None, None),
@@ -365,15 +369,18 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the known keys from `first` on, up to but without `end`.
-    fn within(&mut self, first: &'a Key, end: Option<&'a Key>) -> Vec<&'a Key> {
+    fn keys_in_range(&mut self, first: &'a Key, end: Option<&'a Key>) -> Vec<&'a Key> {
         match end {
             None => vec![first],
-            Some(_) => self.in_range(first, end).map(|key| self.keys[key as usize]).collect(),
+            Some(_) => self
+                .key_ids_in_range(first, end)
+                .map(|key| self.keys[key as usize])
+                .collect(),
         }
     }
 
     /// Returns the numbers of the known keys in a range.
-    fn in_range(&self, first: &Key, end: Option<&Key>) -> impl Iterator<Item = u32> {
+    fn key_ids_in_range(&self, first: &Key, end: Option<&Key>) -> impl Iterator<Item = u32> {
         (0..self.keys.len() as u32).filter(move |key| is_within(first, end, self.keys[*key as usize]))
     }
 
@@ -384,7 +391,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the last revision up to this one at which answers before a position determine the whole key, or 1.
-    pub fn settled(&self, key: u32, revision: u64, position: usize, has_numbers: bool) -> u64 {
+    pub fn last_determined_revision(&self, key: u32, revision: u64, position: usize, has_numbers: bool) -> u64 {
         let of = &self.of[key as usize];
         let until = of.partition_point(|fact| fact.revision <= revision);
         let has_all = |kv: &Kv| {
@@ -408,8 +415,8 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the keys that a request concerns.
-    pub fn concerned(&self, txn: &Txn) -> Vec<u32> {
-        self.among(txn.spans())
+    pub fn accessed_key_ids(&self, txn: &Txn) -> Vec<u32> {
+        self.among(txn.key_ranges())
     }
 
     pub fn among(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
@@ -417,16 +424,17 @@ impl<'a> Facts<'a> {
         for (first, end) in spans {
             match end {
                 None => found.extend(self.find(first)),
-                Some(_) => found.extend(self.in_range(first, end)),
+                Some(_) => found.extend(self.key_ids_in_range(first, end)),
             }
         }
         found
     }
 
     /// Returns true if the responses before a gap determine the whole state there, whatever fills the gaps before it.
-    pub fn say_all_before(&self, gap: usize, frame: &Frame<'_>) -> bool {
+    pub fn determines_state_before(&self, gap: usize, frame: &ForcedOrder<'_>) -> bool {
         let before = self.gaps[gap] - 1;
         let at = frame.gaps[gap].at;
-        (0..self.keys.len() as u32).all(|key| self.settled(key, before, at, true) >= self.gaps[gap - 1])
+        (0..self.keys.len() as u32)
+            .all(|key| self.last_determined_revision(key, before, at, true) >= self.gaps[gap - 1])
     }
 }

@@ -12,12 +12,18 @@
 //! 3. **Contents**: a replay.
 //! 4. **Refusals**: each had a reason at some revision between its request and its response.
 //!
+//! ```text
+//! put x = 1    ok, revision 2
+//! put x = 2    timed out
+//! get x -> 2   ok, revision 3      revision 3 is a gap, and the put that timed out is its filler
+//! ```
+//!
 //! *Conflict* means that no order exists, and gives the reason. A gap that no recorded operation explains is a conflict
 //! only if no one else used the store; otherwise the response is *unknown*. Where a change carries no revision at all, or
 //! the search would take too long, nothing is decided here and another engine may try.
 
-use crate::linearizability::{Entry, Linearization, QuickMap};
-use crate::running::{Greatest, Least};
+use crate::linearizability::{Entry, FastHashMap, Linearization};
+use crate::running_extrema::{PrefixMax, SuffixMin};
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{EtcdKv, Key, Op, Refusal, Request, Txn};
 
@@ -122,7 +128,7 @@ impl Timing {
     }
 
     /// Returns the revision of the state before the operation.
-    fn found(&self) -> u64 {
+    fn revision_before(&self) -> u64 {
         self.revision() - u64::from(!self.reads())
     }
 
@@ -133,7 +139,7 @@ impl Timing {
 
 /// The operations whose order is forced, and those that may fill its gaps.
 #[derive(Debug)]
-struct Frame<'a> {
+struct ForcedOrder<'a> {
     entries: &'a [&'a Entry<EtcdKv>],
     /// By entry.
     timings: Vec<Timing>,
@@ -143,7 +149,7 @@ struct Frame<'a> {
     /// Entries that may have created an unacknowledged revision, in order of call.
     fillers: Vec<u32>,
     /// By filler: its operation, without the parts that do not matter.
-    acts: QuickMap<u32, Op>,
+    acts: FastHashMap<u32, Op>,
     /// Entries that ended and say nothing about revisions, in order of call.
     loose: Vec<u32>,
 }
@@ -160,7 +166,7 @@ struct Gap {
     end_after: u64,
 }
 
-impl<'a> Frame<'a> {
+impl<'a> ForcedOrder<'a> {
     /// Returns the index of the gap with this revision.
     fn gap(&self, revision: u64) -> Option<usize> {
         self.gaps.binary_search_by_key(&revision, |gap| gap.revision).ok()
@@ -178,7 +184,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns true if real time allows a filler in a gap.
-    fn is_in_time(&self, filler: u32, gap: &Gap) -> bool {
+    fn real_time_allows(&self, filler: u32, gap: &Gap) -> bool {
         let timing = &self.timings[filler as usize];
         timing.call < gap.call_before && timing.end > gap.end_after
     }
@@ -198,11 +204,11 @@ impl<'a> Frame<'a> {
         }
         let filling: std::collections::BTreeSet<u32> = fills.iter().copied().collect();
         let loose = self.loose.iter().copied().filter(|entry| !filling.contains(entry));
-        self.with_loose(order, loose)
+        self.insert_unordered_entries(order, loose)
     }
 
     /// Inserts each of `loose`, in order of call, after the last operation that ended before it began.
-    fn with_loose(&self, order: Vec<u32>, loose: impl Iterator<Item = u32>) -> Vec<u32> {
+    fn insert_unordered_entries(&self, order: Vec<u32>, loose: impl Iterator<Item = u32>) -> Vec<u32> {
         // By position: the first end from there on. These only grow, so the operations that ended before a moment all
         // come before one position.
         let mut ends: Vec<u64> = order.iter().map(|&entry| self.timings[entry as usize].end).collect();
@@ -230,17 +236,17 @@ impl<'a> Frame<'a> {
 /// Decides these entries by their revisions, in at most `steps_max` steps of search. `is_exclusive` means that no one
 /// else changed the store, so that it began at revision 1 and every revision was created by an entry.
 pub fn decide(entries: &[&Entry<EtcdKv>], is_exclusive: bool, steps_max: u64) -> Verdict {
-    decide_with(entries, &mut [], &|_, _| false, is_exclusive, steps_max).0
+    decide_with_rejections(entries, &mut [], &|_, _| false, is_exclusive, steps_max).0
 }
 
 /// Returns true if an unacknowledged revision is known to have left a key unchanged, for example because a watch of
 /// the key received no event for it.
-pub(crate) type Unchanged<'a> = dyn Fn(&Key, u64) -> bool + 'a;
+pub(crate) type IsKeyUnchanged<'a> = dyn Fn(&Key, u64) -> bool + 'a;
 
 /// Returns the completed entries in the order of their revisions, after checking that order against real time. Gaps
 /// and contents are not checked. `None` if an entry lacks its revision.
-pub(crate) fn forced(entries: &[&Entry<EtcdKv>]) -> Option<Result<Vec<u32>, Conflict>> {
-    match frame(entries) {
+pub(crate) fn entries_in_revision_order(entries: &[&Entry<EtcdKv>]) -> Option<Result<Vec<u32>, Conflict>> {
+    match build_forced_order(entries) {
         Ok(frame) => Some(Ok(frame.forced)),
         Err(Verdict::Conflict(conflict)) => Some(Err(conflict)),
         Err(_) => None,
@@ -248,33 +254,33 @@ pub(crate) fn forced(entries: &[&Entry<EtcdKv>]) -> Option<Result<Vec<u32>, Conf
 }
 
 /// Does the same with the refused requests. If something does not fit, also returns the reason, for people.
-pub(crate) fn decide_with(
+pub(crate) fn decide_with_rejections(
     entries: &[&Entry<EtcdKv>],
     refused: &mut [RejectedRequest<'_>],
-    unchanged: &Unchanged<'_>,
+    unchanged: &IsKeyUnchanged<'_>,
     is_exclusive: bool,
     steps_max: u64,
 ) -> (Verdict, Option<String>) {
-    let mut frame = match frame(entries) {
+    let mut frame = match build_forced_order(entries) {
         Ok(frame) => frame,
         Err(verdict) => return (verdict, None),
     };
     if let Err(verdict) = frame.find_gaps(is_exclusive) {
         return (verdict, None);
     }
-    frame.bound_refusals(refused);
-    frame.explain(refused, unchanged, is_exclusive, steps_max)
+    frame.bound_rejection_revisions(refused);
+    frame.fill_gaps_and_replay(refused, unchanged, is_exclusive, steps_max)
 }
 
 /// Returns the forced order, or the verdict if that decides it.
-fn frame<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<Frame<'a>, Verdict> {
-    let mut frame = Frame {
+fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrder<'a>, Verdict> {
+    let mut frame = ForcedOrder {
         entries,
         timings: Vec::with_capacity(entries.len()),
         forced: Vec::with_capacity(entries.len()),
         gaps: Vec::new(),
         fillers: Vec::new(),
-        acts: QuickMap::default(),
+        acts: FastHashMap::default(),
         loose: Vec::new(),
     };
     for (index, entry) in (0u32..).zip(entries) {
@@ -307,15 +313,15 @@ fn frame<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<Frame<'a>, Verdict> {
             end: entry.end.unwrap_or(u64::MAX),
         });
     }
-    in_order(&mut frame.forced, &frame.timings);
-    if let Some(conflict) = frame.real_time() {
+    sort_by_revision(&mut frame.forced, &frame.timings);
+    if let Some(conflict) = frame.check_real_time() {
         return Err(Verdict::Conflict(conflict));
     }
     Ok(frame)
 }
 
 /// Sorts entries into the forced order: by revision, the change first, then reads by call.
-fn in_order(forced: &mut Vec<u32>, timings: &[Timing]) {
+fn sort_by_revision(forced: &mut Vec<u32>, timings: &[Timing]) {
     let of = |index: &u32| &timings[*index as usize];
     let is_by_call = forced.is_sorted_by_key(|index| (of(index).call, *index));
     let slots = forced.iter().map(|index| of(index).slot);
@@ -343,9 +349,9 @@ fn in_order(forced: &mut Vec<u32>, timings: &[Timing]) {
     *forced = ordered;
 }
 
-impl Frame<'_> {
+impl ForcedOrder<'_> {
     /// Finds changes with the same revision, and violations of real time, regardless of gaps.
-    fn real_time(&self) -> Option<Conflict> {
+    fn check_real_time(&self) -> Option<Conflict> {
         let mut before = None;
         // The latest call so far, and its entry.
         let mut call = 0;
@@ -417,17 +423,17 @@ impl Frame<'_> {
     }
 
     /// Determines what each filler can change, and drops those that can change nothing.
-    fn find_acts(&mut self) {
+    fn compute_filler_effects(&mut self) {
         let attaches = |request: &Request| matches!(request, Request::Put { lease, .. } if *lease != 0);
         let has_lease = |op: &Op| op.txn().is_none_or(|txn| txn.has(attaches));
         let has_leases = self.entries.iter().any(|entry| has_lease(&entry.op));
         let entries = self.entries;
         self.fillers.retain(|&filler| {
             let act = match &entries[filler as usize].op {
-                Op::Txn(txn) => Op::Txn(txn.reduced(has_leases)),
+                Op::Txn(txn) => Op::Txn(txn.writes_only(has_leases)),
                 end => end.clone(),
             };
-            let may_change = !matches!(&act, Op::Txn(txn) if txn.only_reads() || txn.is_refused());
+            let may_change = !matches!(&act, Op::Txn(txn) if txn.is_read_only() || txn.is_always_rejected());
             if may_change {
                 self.acts.insert(filler, act);
             }
@@ -436,19 +442,19 @@ impl Frame<'_> {
     }
 
     /// Returns the transaction of a filler; `None` for the end of a lease.
-    fn act(&self, filler: u32) -> Option<&Txn> {
+    fn filler_txn(&self, filler: u32) -> Option<&Txn> {
         self.acts[&filler].txn()
     }
 
     /// Determines between which revisions each refused request was evaluated, and sorts the requests by the last one.
-    fn bound_refusals(&self, refused: &mut [RejectedRequest<'_>]) {
+    fn bound_rejection_revisions(&self, refused: &mut [RejectedRequest<'_>]) {
         if refused.is_empty() {
             return;
         }
         // By end: the newest revision shown by then. By call: the oldest revision that a request from then on found.
         let timings = || self.forced.iter().map(|&entry| &self.timings[entry as usize]);
-        let shown = Greatest::new(timings().map(|one| (one.end, one.revision())).collect());
-        let found = Least::new(timings().map(|one| (one.call, one.found())).collect());
+        let shown = PrefixMax::new(timings().map(|one| (one.end, one.revision())).collect());
+        let found = SuffixMin::new(timings().map(|one| (one.call, one.revision_before())).collect());
         for one in &mut *refused {
             one.first = shown.before(one.call).filter(|_| !one.txn.may_be_stale()).unwrap_or(1);
             one.last = found.after(one.end);
@@ -457,10 +463,10 @@ impl Frame<'_> {
     }
 
     /// Explains the gaps, and replays the whole order.
-    fn explain(
+    fn fill_gaps_and_replay(
         &mut self,
         refused: &[RejectedRequest<'_>],
-        unchanged: &Unchanged<'_>,
+        unchanged: &IsKeyUnchanged<'_>,
         is_exclusive: bool,
         steps_max: u64,
     ) -> (Verdict, Option<String>) {
@@ -470,7 +476,7 @@ impl Frame<'_> {
         {
             return (Verdict::Linearizable(order), None);
         }
-        self.find_acts();
+        self.compute_filler_effects();
         let facts = Facts::new(self, unchanged);
         let planned = plan::plan(self, &facts);
         let verdict = match Search::new(self, &facts, planned, refused, steps_max).run() {
@@ -486,7 +492,7 @@ impl Frame<'_> {
                     Mismatch::Refusal(refusal) => Conflict::Refused { refusal },
                     Mismatch::Gap(revision) => Conflict::Unmade {
                         revision,
-                        shown_by: self.shown_by(revision),
+                        shown_by: self.entry_showing_revision(revision),
                     },
                 };
                 let verdict = match self.gaps.first().filter(|_| !is_exclusive) {
@@ -501,7 +507,7 @@ impl Frame<'_> {
     }
 
     /// Returns an entry that shows that a revision was created.
-    fn shown_by(&self, revision: u64) -> u32 {
+    fn entry_showing_revision(&self, revision: u64) -> u32 {
         let is_before = |entry: &u32| self.timings[*entry as usize].revision() < revision;
         let at = self.forced.partition_point(is_before);
         self.forced[at.min(self.forced.len() - 1)]
@@ -514,7 +520,7 @@ mod tests {
     use crate::generate::Draw;
 
     #[test]
-    fn the_order_is_the_same_whether_it_is_compared_or_counted() {
+    fn counting_sort_matches_comparison_sort() {
         for seed in 0..300 {
             let mut draw = Draw::new(seed);
             let revisions = [5, 40, 100_000][draw.below(3) as usize];
@@ -528,7 +534,7 @@ mod tests {
                 .collect();
             let mut forced: Vec<u32> = (0..timings.len() as u32).filter(|_| draw.percent(90)).collect();
             let mut compared = forced.clone();
-            in_order(&mut forced, &timings);
+            sort_by_revision(&mut forced, &timings);
             compared.sort_by_key(|&index| {
                 let timing = &timings[index as usize];
                 (timing.revision(), timing.reads(), timing.call, index)

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use tribunal_history::Value;
 
-use super::Frame;
+use super::ForcedOrder;
 use super::facts::{Facts, KeyState};
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 use crate::spec::etcd_kv::Request;
 
 /// An operation that must have taken effect, with the indexes of the first and the last gap that it can fill.
@@ -22,8 +22,8 @@ struct RequiredOperation {
 }
 
 /// Returns the operation that fills each gap, as far as the guess goes.
-pub fn plan(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
-    let mut demands = demands(frame, facts);
+pub fn plan(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
+    let mut demands = required_operations(frame, facts);
     demands.sort_by_key(|demand| std::cmp::Reverse(demand.from));
     let mut due: BTreeSet<(usize, u32)> = BTreeSet::new();
     let fill = |gap| {
@@ -35,11 +35,11 @@ pub fn plan(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
     (0..frame.gaps.len()).map(fill).collect()
 }
 
-fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
+fn required_operations(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
     // The operations that can change each key to each value, in order of call.
-    let mut makers: QuickMap<(u32, Option<&Value>), Vec<u32>> = QuickMap::default();
+    let mut makers: FastHashMap<(u32, Option<&Value>), Vec<u32>> = FastHashMap::default();
     for (filler, txn) in frame.requests() {
-        txn.each(&mut |request| {
+        txn.for_each_request(&mut |request| {
             let (key, value) = match (request.put(), request) {
                 (Some(put @ (_, Some(_))), _) => put,
                 (_, Request::Delete { key, end: None }) => (key, None),
@@ -80,7 +80,10 @@ fn demands(frame: &Frame<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
             let gaps = gap.map_or(behind(after)..behind(fact.revision), |gap| gap..gap + 1);
             let makers = makers.get(&(key, now)).map_or(&[][..], Vec::as_slice);
             let free = makers.iter().copied().filter(|&filler| !is_taken[filler as usize]);
-            let in_time = |filler| gaps.clone().find(|&gap| frame.is_in_time(filler, &frame.gaps[gap]));
+            let in_time = |filler| {
+                gaps.clone()
+                    .find(|&gap| frame.real_time_allows(filler, &frame.gaps[gap]))
+            };
             if let Some((filler, from)) = free.filter_map(|filler| Some((filler, in_time(filler)?))).next() {
                 is_taken[filler as usize] = true;
                 let to = gaps.end - 1;

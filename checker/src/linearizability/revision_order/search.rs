@@ -11,8 +11,8 @@ use std::mem;
 use std::ops::Range;
 
 use super::facts::Facts;
-use super::segment::{Attempt, AttemptResult};
-use super::{Frame, RejectedRequest};
+use super::segment::{AttemptResult, SegmentAttempt};
+use super::{ForcedOrder, RejectedRequest};
 use crate::spec::etcd_kv::{EtcdKv, Op};
 
 /// The result of the search.
@@ -73,7 +73,7 @@ const ISOLATED_STEPS: u64 = 200_000;
 const TAKEN_MAX: u8 = 4;
 
 pub struct Search<'a> {
-    pub frame: &'a Frame<'a>,
+    pub frame: &'a ForcedOrder<'a>,
     pub facts: &'a Facts<'a>,
     pub refused: &'a [RejectedRequest<'a>],
     pub steps: u64,
@@ -96,7 +96,7 @@ pub struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub fn new(
-        frame: &'a Frame<'a>,
+        frame: &'a ForcedOrder<'a>,
         facts: &'a Facts<'a>,
         planned: Vec<Option<u32>>,
         refused: &'a [RejectedRequest<'a>],
@@ -111,7 +111,10 @@ impl<'a> Search<'a> {
         }
         let mut segments: Vec<Segment> = Vec::new();
         for gap in 0..frame.gaps.len() {
-            match segments.last_mut().filter(|_| !facts.say_all_before(gap, frame)) {
+            match segments
+                .last_mut()
+                .filter(|_| !facts.determines_state_before(gap, frame))
+            {
                 Some(last) => last.gaps.end = gap + 1,
                 None => segments.push(Segment {
                     gaps: gap..gap + 1,
@@ -138,7 +141,7 @@ impl<'a> Search<'a> {
 
     /// Searches every segment, then again those that lost a request, and those that concern a refusal without a reason.
     pub fn run(mut self) -> Outcome {
-        let mut start = Attempt::new(&mut self, Segment::default(), EtcdKv::default());
+        let mut start = SegmentAttempt::new(&mut self, Segment::default(), EtcdKv::default());
         if start.replay(0).is_err() {
             return Outcome::Nothing(start.failure);
         }
@@ -154,17 +157,17 @@ impl<'a> Search<'a> {
         let mut due: BTreeSet<usize> = (0..self.segments.len()).collect();
         loop {
             while let Some(index) = due.pop_first() {
-                if let Err(outcome) = self.solve(index, &mut due) {
+                if let Err(outcome) = self.solve_segment(index, &mut due) {
                     return outcome;
                 }
             }
             let is_unfounded = |refusal: &u32| {
                 let refused = &self.refused[*refusal as usize];
-                !self.has_reason(refused, &self.state, &|filler| self.fills[filler as usize].is_some())
+                !self.is_rejection_justified(refused, &self.state, &|filler| self.fills[filler as usize].is_some())
             };
             let unfounded: BTreeSet<u32> = (0..self.refused.len() as u32).filter(is_unfounded).collect();
             for refusal in &unfounded {
-                if !self.join(*refusal) {
+                if !self.merge_segments(*refusal) {
                     let what = Mismatch::Refusal(*refusal);
                     return Outcome::Nothing(Some(Failure { at: 0, what, why: None }));
                 }
@@ -195,7 +198,7 @@ impl<'a> Search<'a> {
     }
 
     /// Fills the gaps of a segment. The segments that lose a request to it are due again.
-    fn solve(&mut self, index: usize, due: &mut BTreeSet<usize>) -> Result<(), Outcome> {
+    fn solve_segment(&mut self, index: usize, due: &mut BTreeSet<usize>) -> Result<(), Outcome> {
         let segment = self.segments[index].clone();
         let gaps = segment.gaps.clone();
         for filler in self.preferred[gaps.clone()].iter().flatten() {
@@ -210,7 +213,7 @@ impl<'a> Search<'a> {
             false => self.state.clone(),
         };
         state.revert(begin - 1);
-        let mut attempt = Attempt::new(self, segment, state);
+        let mut attempt = SegmentAttempt::new(self, segment, state);
         // Taking a request from another segment forces a new search there, so that is the last resort.
         let mut ended = attempt.run(false, ISOLATED_STEPS);
         if ended != AttemptResult::Found {
@@ -235,7 +238,7 @@ impl<'a> Search<'a> {
                 }
                 return Ok(());
             }
-            AttemptResult::TooHard(gap) => return Err(self.too_hard(gap)),
+            AttemptResult::TooHard(gap) => return Err(self.budget_exhausted(gap)),
             AttemptResult::Nothing if wanted.is_empty() => return Err(Outcome::Nothing(failure)),
             AttemptResult::Nothing => {}
         }
@@ -248,7 +251,7 @@ impl<'a> Search<'a> {
             requests: wanted.into_iter().collect(),
         });
         let mut visited = BTreeSet::new();
-        if !self.keep(self.needs.len() - 1, &mut visited) {
+        if !self.reserve_request(self.needs.len() - 1, &mut visited) {
             let segments: BTreeSet<usize> = visited
                 .iter()
                 .map(|need| self.segment_of(self.needs[*need].gap))
@@ -256,7 +259,7 @@ impl<'a> Search<'a> {
             // Two needs of one segment may ask for the same single request.
             return Err(match segments.len() == visited.len() {
                 true => Outcome::Nothing(failure),
-                false => self.too_hard(gaps.start),
+                false => self.budget_exhausted(gaps.start),
             });
         }
         due.insert(index);
@@ -306,7 +309,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    fn too_hard(&self, gap: usize) -> Outcome {
+    fn budget_exhausted(&self, gap: usize) -> Outcome {
         Outcome::TooHard {
             steps: self.steps,
             revision: self.revision(gap),
@@ -314,11 +317,12 @@ impl<'a> Search<'a> {
     }
 
     /// Keeps one of its requests for a need, if need be by giving another need a new one.
-    fn keep(&mut self, need: usize, visited: &mut BTreeSet<usize>) -> bool {
+    fn reserve_request(&mut self, need: usize, visited: &mut BTreeSet<usize>) -> bool {
         visited.insert(need);
         for at in 0..self.needs[need].requests.len() {
             let request = self.needs[need].requests[at] as usize;
-            if self.kept[request].is_none_or(|other| !visited.contains(&other) && self.keep(other, visited)) {
+            if self.kept[request].is_none_or(|other| !visited.contains(&other) && self.reserve_request(other, visited))
+            {
                 self.kept[request] = Some(need);
                 return true;
             }
@@ -327,7 +331,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns true if a segment may take a request.
-    pub fn may_take(&self, filler: u32, segment: &Segment, takes: bool) -> bool {
+    pub fn may_take_request(&self, filler: u32, segment: &Segment, takes: bool) -> bool {
         match self.kept[filler as usize] {
             Some(need) => segment.gaps.contains(&self.needs[need].gap),
             None => self.fills[filler as usize].is_none() || takes && self.taken[filler as usize] < TAKEN_MAX,
@@ -335,7 +339,7 @@ impl<'a> Search<'a> {
     }
 
     /// Merges the segments that a refusal may depend on; returns false if there are none.
-    fn join(&mut self, refusal: u32) -> bool {
+    fn merge_segments(&mut self, refusal: u32) -> bool {
         let refused = &self.refused[refusal as usize];
         let begun_by = |revision| {
             self.segments
@@ -363,17 +367,26 @@ impl<'a> Search<'a> {
 
     /// Returns true if a request was refused for a reason, in a state with all revisions up to a newest one. `is_used`
     /// tells which requests created one of them.
-    pub fn has_reason(&self, refused: &RejectedRequest<'_>, state: &EtcdKv, is_used: &dyn Fn(u32) -> bool) -> bool {
+    pub fn is_rejection_justified(
+        &self,
+        refused: &RejectedRequest<'_>,
+        state: &EtcdKv,
+        is_used: &dyn Fn(u32) -> bool,
+    ) -> bool {
         let newest = refused.last.min(state.revision());
-        let may = |revision| state.may_refuse(refused.txn, refused.reason, revision, refused.compacted);
+        let may = |revision| state.may_reject(refused.txn, refused.reason, revision, refused.compacted);
         (refused.first..=newest).any(may)
             || refused.last > newest && {
                 // An operation whose effect no one observed may have made a difference.
-                let concerned = self.facts.concerned(refused.txn);
+                let concerned = self.facts.accessed_key_ids(refused.txn);
                 self.frame.fillers.iter().any(|&filler| {
                     let entry = self.frame.entries[filler as usize];
                     let meets = match &entry.op {
-                        Op::Txn(txn) => self.facts.concerned(txn).iter().any(|key| concerned.contains(key)),
+                        Op::Txn(txn) => self
+                            .facts
+                            .accessed_key_ids(txn)
+                            .iter()
+                            .any(|key| concerned.contains(key)),
                         Op::End { .. } => true,
                     };
                     entry.call < refused.end && meets && !is_used(filler)

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use super::Frame;
+use super::ForcedOrder;
 use super::facts::{self, FEW_KEYS, Facts, KeyAspect, NextReadValue, RequiredChanges, WriteFootprint};
 use super::search::{Failure, Mismatch, Search, Segment};
 use crate::random::Draw;
@@ -67,7 +67,7 @@ impl Alternatives {
     };
 
     /// Returns this request as the only alternative.
-    fn by(request: u32) -> Self {
+    fn only_request(request: u32) -> Self {
         Self {
             requests: BTreeSet::from([request]),
             ..Self::default()
@@ -75,7 +75,7 @@ impl Alternatives {
     }
 
     /// Returns all requests that change one of these keys in a way that could fit.
-    fn changing(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &Facts<'_>) -> Self {
+    fn changing_keys(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &Facts<'_>) -> Self {
         let mut alternatives = Self {
             any: facts.keys.len() > FEW_KEYS,
             ..Self::default()
@@ -157,7 +157,7 @@ impl DecisionLevel<'_> {
     }
 }
 
-pub struct Attempt<'s, 'a> {
+pub struct SegmentAttempt<'s, 'a> {
     pub search: &'s mut Search<'a>,
     segment: Segment,
     pub state: EtcdKv,
@@ -173,7 +173,7 @@ pub struct Attempt<'s, 'a> {
     restarts: Restarts,
 }
 
-impl<'s, 'a> Attempt<'s, 'a> {
+impl<'s, 'a> SegmentAttempt<'s, 'a> {
     /// Creates an attempt; `state` is the one before the first gap.
     pub fn new(search: &'s mut Search<'a>, segment: Segment, state: EtcdKv) -> Self {
         let restarts = Restarts {
@@ -221,7 +221,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 self.restart();
                 continue;
             }
-            let conflicts = match self.candidate(gap) {
+            let conflicts = match self.next_candidate(gap) {
                 Some(filler) => match self.fill(gap, filler) {
                     Ok(()) => {
                         self.descend();
@@ -241,7 +241,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             };
             let at = self.search.frame.gaps[gap].at;
             let revision = self.search.revision(gap);
-            self.fail(at, Mismatch::Gap(revision), |_| None);
+            self.record_conflict(at, Mismatch::Gap(revision), |_| None);
             if !self.backjump(conflicts) {
                 return AttemptResult::Nothing;
             }
@@ -263,7 +263,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let mut conflicts = ConflictSet::default();
         if next < self.segment.gaps.end {
             let gap = self.search.frame.gaps[next];
-            needed = self.search.facts.needed(&self.state, next, &self.fills);
+            needed = self.search.facts.required_changes(&self.state, next, &self.fills);
             for (key, mismatch) in mem::take(&mut needed.keys) {
                 conflicts.extend(self.conflicts_for(key, mismatch, next, gap.revision - 1, gap.at));
             }
@@ -315,11 +315,11 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Returns the next choice: the preferred one or one that can resolve the failure, then unused ones, then the rest.
-    fn candidate(&mut self, gap: usize) -> Option<u32> {
+    fn next_candidate(&mut self, gap: usize) -> Option<u32> {
         let frame = self.search.frame;
         let facts = self.search.facts;
         let fillers = facts.makers[gap].as_ref().unwrap_or(&frame.fillers);
-        let begun = begun_by(frame, fillers, frame.gaps[gap].call_before);
+        let begun = count_invoked_before(frame, fillers, frame.gaps[gap].call_before);
         let level = &self.path[gap - self.segment.gaps.start];
         let from = level.from.unwrap_or_else(|| self.first_offset(gap, fillers));
         let fits = |filler: &u32| {
@@ -363,7 +363,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let after = recent.map_or(0, |at| frame.at(at).call).max(after);
         let Restarts { count, since, .. } = self.restarts;
         let drawn = Draw::new(count << 32 | gap as u64).below(1 << since.min(10));
-        begun_by(frame, fillers, after) + drawn as usize
+        count_invoked_before(frame, fillers, after) + drawn as usize
     }
 
     fn is_used(&self, filler: u32) -> bool {
@@ -379,7 +379,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let ret = self.state.invoke(op);
         let mut changed = Vec::new();
         match (op, &ret.txn) {
-            (Op::Txn(txn), Some(ret)) => changes(known, txn, ret, &mut changed),
+            (Op::Txn(txn), Some(ret)) => collect_changed_keys(known, txn, ret, &mut changed),
             _ => changed.extend(0..known.keys.len() as u32),
         }
         let at = self.search.frame.gaps[gap].at;
@@ -420,7 +420,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             }
             return Err(ConflictSet::any([other, gap]));
         }
-        if !self.search.may_take(filler, &self.segment, self.may_steal) {
+        if !self.search.may_take_request(filler, &self.segment, self.may_steal) {
             self.wanted.insert(filler);
             return Err(ConflictSet::any([gap]));
         }
@@ -446,30 +446,30 @@ impl<'s, 'a> Attempt<'s, 'a> {
             if entry.step(&mut self.state) {
                 continue;
             }
-            let before = frame.at(at).found();
+            let before = frame.at(at).revision_before();
             self.state.revert(before);
-            let (keys, oldest) = self.keys_concerned(entry.op.txn(), before);
-            self.fail(at, Mismatch::Entry(index), |state| {
+            let (keys, oldest) = self.accessed_keys(entry.op.txn(), before);
+            self.record_conflict(at, Mismatch::Entry(index), |state| {
                 state.difference(&entry.op, entry.ret.as_ref()?)
             });
             return Err(self.conflicts(&keys, next, oldest, at));
         }
         self.check_historical_reads(next, until)?;
-        self.check_refusals(next, until)
+        self.check_rejections(next, until)
     }
 
     /// Checks what later requests read of the revisions since the last gap.
     fn check_historical_reads(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let frame = self.search.frame;
         let facts = self.search.facts;
-        let begun_by = |revision| facts.past.partition_point(|past| past.revision < revision);
+        let reads_before = |revision| facts.past.partition_point(|past| past.revision < revision);
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
-        for past in &facts.past[begun_by(begin)..begun_by(self.search.revision(next))] {
+        for past in &facts.past[reads_before(begin)..reads_before(self.search.revision(next))] {
             self.search.steps += 1;
             if !self.state.is_valid_step(&past.op, &past.ret) {
-                let (keys, oldest) = self.keys_concerned(past.op.txn(), past.revision);
+                let (keys, oldest) = self.accessed_keys(past.op.txn(), past.revision);
                 let entry = frame.forced[past.at as usize];
-                self.fail(until, Mismatch::Entry(entry), |state| {
+                self.record_conflict(until, Mismatch::Entry(entry), |state| {
                     state.difference(&past.op, &past.ret)
                 });
                 return Err(self.conflicts(&keys, next, oldest, until));
@@ -479,7 +479,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Notes what did not fit, unless something later did not fit either.
-    fn fail(&mut self, at: usize, what: Mismatch, why: impl FnOnce(&EtcdKv) -> Option<String>) {
+    fn record_conflict(&mut self, at: usize, what: Mismatch, why: impl FnOnce(&EtcdKv) -> Option<String>) {
         if self.failure.as_ref().is_none_or(|failure| failure.at < at) {
             let why = why(&self.state);
             self.failure = Some(Failure { at, what, why });
@@ -487,7 +487,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
     }
 
     /// Checks that each refusal between the gap before `next` and that one had a reason.
-    fn check_refusals(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
+    fn check_rejections(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
         let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
         let end = self.search.revision(next);
         for &refusal in &self.segment.refusals {
@@ -498,7 +498,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             self.search.steps += 1;
             if self
                 .search
-                .has_reason(refused, &self.state, &|filler| self.is_used(filler))
+                .is_rejection_justified(refused, &self.state, &|filler| self.is_used(filler))
             {
                 continue;
             }
@@ -506,11 +506,11 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 // An operation that fills a gap cannot take effect after the last revision.
                 true => ConflictSet::any(self.segment.gaps.start..next),
                 false => {
-                    let (keys, oldest) = self.keys_concerned(Some(refused.txn), refused.first);
+                    let (keys, oldest) = self.accessed_keys(Some(refused.txn), refused.first);
                     self.conflicts(&keys, next, oldest, until)
                 }
             };
-            self.fail(until, Mismatch::Refusal(refusal), |_| None);
+            self.record_conflict(until, Mismatch::Refusal(refusal), |_| None);
             return Err(conflicts);
         }
         Ok(())
@@ -518,7 +518,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
 
     /// Returns the keys that a transaction concerns, and the oldest revision that it reads, if it finds a state of this
     /// revision. Without a transaction it is the end of a lease, which may concern every key.
-    fn keys_concerned(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, KeyAspect)>, u64) {
+    fn accessed_keys(&self, txn: Option<&Txn>, revision: u64) -> (Vec<(u32, KeyAspect)>, u64) {
         let facts = self.search.facts;
         let Some(txn) = txn else {
             return (
@@ -528,8 +528,11 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 1,
             );
         };
-        let keys = facts.concerned(txn).into_iter().map(|key| (key, KeyAspect::Numbers));
-        (keys.collect(), txn.oldest().unwrap_or(revision).min(revision))
+        let keys = facts
+            .accessed_key_ids(txn)
+            .into_iter()
+            .map(|key| (key, KeyAspect::Numbers));
+        (keys.collect(), txn.oldest_revision().unwrap_or(revision).min(revision))
     }
 
     /// Returns the gaps before `next` that are responsible for what is wrong with a key at a revision.
@@ -555,7 +558,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
             revision > created && search.facts.may_change(key, *gap) && self.state.has_changed(name, revision) != is_low
         };
         let alternatives = match is_low {
-            true => Alternatives::changing([(key, KeyAspect::There)].into_iter(), search.facts),
+            true => Alternatives::changing_keys([(key, KeyAspect::There)].into_iter(), search.facts),
             false => Alternatives::ANY,
         };
         let gaps: Vec<usize> = (start..next).filter(is_conflicting).collect();
@@ -563,7 +566,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         for gap in gaps {
             conflicts.add(gap, alternatives.clone());
             let chosen = self.path.get(gap - start).and_then(|level| level.chosen);
-            let txn = chosen.and_then(|chosen| self.search.frame.act(chosen));
+            let txn = chosen.and_then(|chosen| self.search.frame.filler_txn(chosen));
             if let Some(txn) = txn.filter(|txn| !txn.is_unconditional()) {
                 let before = self.search.revision(gap) - 1;
                 let at = self.search.frame.gaps[gap].at;
@@ -606,7 +609,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         }
         for &(writer, last) in &due.writers {
             let gaps = (start..next.min(last + 1)).filter(|gap| search.facts.can_fill(search.frame, writer, *gap));
-            gaps.for_each(|gap| conflicts.add(gap, Alternatives::by(writer)));
+            gaps.for_each(|gap| conflicts.add(gap, Alternatives::only_request(writer)));
         }
         conflicts
     }
@@ -644,7 +647,7 @@ impl<'s, 'a> Attempt<'s, 'a> {
         let require =
             |open: &mut BTreeMap<u32, (u64, u64, KeyAspect)>, keys: &[(u32, KeyAspect)], revision, position| {
                 for &(key, aspect) in keys {
-                    let settled = facts.settled(key, revision, position, aspect == KeyAspect::Numbers);
+                    let settled = facts.last_determined_revision(key, revision, position, aspect == KeyAspect::Numbers);
                     let required = open.entry(key).or_insert((settled, revision, aspect));
                     *required = (
                         required.0.min(settled),
@@ -668,12 +671,12 @@ impl<'s, 'a> Attempt<'s, 'a> {
                 conflicts.add(at, Alternatives::ANY);
                 continue;
             };
-            let txn = frame.act(chosen);
+            let txn = frame.filler_txn(chosen);
             let mut changed = txn.map(|txn| facts.changed_by(txn)).into_iter().flatten();
             let has_changed = txn.is_none() || changed.any(|key| open.contains_key(&key));
             if !has_changed {
                 let keys = open.iter().map(|(key, (.., aspect))| (*key, *aspect));
-                conflicts.add(at, Alternatives::changing(keys, facts));
+                conflicts.add(at, Alternatives::changing_keys(keys, facts));
                 continue;
             }
             conflicts.add(at, Alternatives::ANY);
@@ -695,19 +698,19 @@ impl<'s, 'a> Attempt<'s, 'a> {
 }
 
 /// Returns the number of these requests that were sent before a moment.
-fn begun_by(frame: &Frame<'_>, fillers: &[u32], moment: u64) -> usize {
+fn count_invoked_before(frame: &ForcedOrder<'_>, fillers: &[u32], moment: u64) -> usize {
     fillers.partition_point(|&filler| frame.entries[filler as usize].call < moment)
 }
 
 /// Collects the keys that a request changed, according to its response.
-fn changes(facts: &Facts<'_>, txn: &Txn, ret: &TxnRet, changed: &mut Vec<u32>) {
+fn collect_changed_keys(facts: &Facts<'_>, txn: &Txn, ret: &TxnRet, changed: &mut Vec<u32>) {
     for (request, answer) in txn.branch(ret.succeeded).iter().zip(&ret.answers) {
         match (request, answer) {
             (Request::Put { key, .. } | Request::Edit { key, .. }, _) => changed.extend(facts.find(key)),
             (_, Answer::Delete { prev: Some(prev), .. }) => {
                 changed.extend(prev.iter().filter_map(|kv| facts.find(&kv.key)))
             }
-            (Request::Txn(txn), Answer::Txn(ret)) => changes(facts, txn, ret, changed),
+            (Request::Txn(txn), Answer::Txn(ret)) => collect_changed_keys(facts, txn, ret, changed),
             _ => {}
         }
     }

@@ -17,7 +17,7 @@ pub(super) fn states_max(memory_bytes: u64) -> usize {
 
 /// A state that is reached by linearizing indeterminate operations only.
 #[derive(Debug)]
-pub struct Node<S> {
+pub struct ClosureNode<S> {
     /// The state.
     pub state: S,
     /// The number of its value, or `NONE`.
@@ -33,15 +33,15 @@ impl<S: Spec> Wgl<'_, S> {
     ///
     /// A configuration has the same closure each time, so a search that comes back computes it again instead of keeping
     /// it. Returns `None` if the closure is too large.
-    pub(super) fn closure(&mut self, deadline: u64) -> Option<Vec<Node<S>>> {
+    pub(super) fn closure(&mut self, deadline: u64) -> Option<Vec<ClosureNode<S>>> {
         // Checking a class costs a fraction of an attempt.
         self.steps += self.prepared.unknown.len() as u64 / 4;
         let here = &self.path[self.path.len() - 1];
         let begun: Vec<(u32, u32)> = (0..self.prepared.unknown.len())
-            .map(|class| (class as u32, self.available(class, deadline) as u32))
-            .filter(|&(class, begun)| begun > 0 && self.may_help(class))
+            .map(|class| (class as u32, self.count_available(class, deadline) as u32))
+            .filter(|&(class, begun)| begun > 0 && self.is_class_useful(class))
             .collect();
-        let mut nodes = vec![Node {
+        let mut nodes = vec![ClosureNode {
             state: here.state.clone(),
             value: here.value,
             classes: Vec::new(),
@@ -78,26 +78,30 @@ impl<S: Spec> Wgl<'_, S> {
                 classes.push(class);
                 let fingerprint = state.fingerprint();
                 let ways = by_state.get(&fingerprint).map_or(&[][..], |ways| ways);
-                if ways.iter().any(|&way| uses_no_more(&nodes[way].classes, &classes)) {
+                if ways.iter().any(|&way| is_sub_multiset(&nodes[way].classes, &classes)) {
                     continue;
                 }
-                if let Some(lost) = self.growth.as_ref().and_then(|growth| growth.lost(&state, None)) {
-                    self.note_pinned(lost);
+                if let Some(lost) = self
+                    .growth
+                    .as_ref()
+                    .and_then(|growth| growth.unreachable_value(&state, None))
+                {
+                    self.record_missing_pinned_write(lost);
                     continue;
                 }
                 if value != node.value && self.is_still_needed(node.value, 0, &node.classes) {
-                    self.note_needed(node.value, &node.classes);
+                    self.record_missing_writer(node.value, &node.classes);
                     continue;
                 }
                 // This test comes last: a class counts as missing only if one more of it would really have helped.
                 let used_here = node.classes.iter().filter(|&&used| used == class).count() as u32;
                 if self.used[class as usize] + used_here >= begun {
                     let top = self.path.len() - 1;
-                    self.path[top].lack.note(class, begun - used_here);
+                    self.path[top].lack.record_exhausted(class, begun - used_here);
                     continue;
                 }
                 by_state.entry(fingerprint).or_default().push(nodes.len());
-                nodes.push(Node { state, value, classes });
+                nodes.push(ClosureNode { state, value, classes });
             }
             at += 1;
         }
@@ -106,7 +110,7 @@ impl<S: Spec> Wgl<'_, S> {
 }
 
 /// Returns true if `fewer` is a part of `more`, repeats counted.
-fn uses_no_more(fewer: &[u32], more: &[u32]) -> bool {
+fn is_sub_multiset(fewer: &[u32], more: &[u32]) -> bool {
     let count = |list: &[u32], class: u32| list.iter().filter(|&&other| other == class).count();
     fewer.iter().all(|&class| count(fewer, class) <= count(more, class))
 }

@@ -25,7 +25,7 @@ const LOOKED_AT_MAX: usize = 16;
 /// The values that are still to be observed, and the writes that may lead to them.
 #[derive(Debug)]
 pub struct PendingValues {
-    observed: Vec<Observed>,
+    observed: Vec<ObservedValue>,
     /// By index into the partition's entries: the observed values that the value written by the entry may grow to.
     leads: Vec<Arc<[u32]>>,
     /// By index into the partition's entries: the value that a required entry observes.
@@ -35,7 +35,7 @@ pub struct PendingValues {
 }
 
 #[derive(Debug)]
-struct Observed {
+struct ObservedValue {
     value: Value,
     /// The number of observers that are not linearized.
     observers: u32,
@@ -53,14 +53,14 @@ impl PendingValues {
             return None;
         }
         let mut numbers: BTreeMap<&Value, u32> = BTreeMap::new();
-        let mut observed: Vec<Observed> = Vec::new();
+        let mut observed: Vec<ObservedValue> = Vec::new();
         let mut observes = vec![None; entries.len()];
         for (index, (entry, class)) in entries.iter().zip(&classes).enumerate() {
             let (Some(end), Some(value), Some(_)) = (entry.end, class.observed(), &entry.ret) else {
                 continue;
             };
             let number = *numbers.entry(value).or_insert_with(|| {
-                observed.push(Observed {
+                observed.push(ObservedValue {
                     value: value.clone(),
                     observers: 0,
                     resets: 0,
@@ -103,7 +103,7 @@ impl PendingValues {
 
     /// Returns a pinned value that `next` can no longer come to hold, if there is one. `after` is the entry that is
     /// being linearized, if that is not counted yet.
-    pub fn lost<S: Spec>(&self, next: &S, after: Option<u32>) -> Option<u32> {
+    pub fn unreachable_value<S: Spec>(&self, next: &S, after: Option<u32>) -> Option<u32> {
         let observed = after.and_then(|index| self.observes[index as usize]);
         let last_observed = observed.filter(|&number| self.observed[number as usize].observers == 1);
         self.pinned
@@ -115,7 +115,7 @@ impl PendingValues {
     }
 
     /// Returns true if the value that the entry at `index` writes may grow to the observed value `number`.
-    pub fn leads(&self, index: u32, number: u32) -> bool {
+    pub fn write_may_grow_to(&self, index: u32, number: u32) -> bool {
         self.leads[index as usize].binary_search(&number).is_ok()
     }
 

@@ -17,7 +17,7 @@
 //!   the others in order of their ends.
 //! - **Indeterminate operations are linearized last**, only when nothing else leads on, and by breadth-first closure
 //!   over the states they lead to. A configuration that failed fails again wherever the operations that it lacked are
-//!   used up as well (`failures`), which keeps *n* of them from costing 2^n.
+//!   used up as well (`failure_cache`), which keeps *n* of them from costing 2^n.
 //! - **A value that is still to be observed and that nothing can make again is not overwritten.** This needs true
 //!   classes ([`Spec::class`]) and is off where a class is opaque. It needs no unique values, since it counts the
 //!   operations that can still make the value.
@@ -28,21 +28,30 @@
 //! - **An indeterminate write whose value nothing will observe is not linearized.** The same order explains the rest
 //!   without it.
 //!
+//! In this example, three concurrent writes are followed by a read of 1:
+//!
+//! ```text
+//! write 1, write 2    pruned: the read needs 1, and nothing else writes it
+//! write 1, write 3    pruned for the same reason
+//! write 2, write 1    dead end: write 3 must still precede the read; remembered as ({write 1, write 2}, state 1)
+//! write 2, write 3, write 1, read 1    a linearization
+//! ```
+//!
 //! Left out: lower bounds better than the first end; transactions, whose results concern several values.
 
 use super::{Answer, Entry, HardSpot, Partition, Search, initial};
 use crate::spec::Spec;
 
 mod closure;
-pub(crate) mod failures;
+pub(crate) mod failure_cache;
 mod growth;
-mod opens;
+mod open_operations;
 mod prepare;
 mod unobserved;
 
-use failures::{Failures, MissingOperations};
+use failure_cache::{FailureCache, MissingOperations};
 use growth::PendingValues;
-use opens::OpenOperations;
+use open_operations::OpenOperations;
 use prepare::{IndexedPartition, NONE, RequiredOperation};
 use unobserved::Unobserved;
 
@@ -64,14 +73,14 @@ pub struct Wgl<'a, S: Spec> {
     unobserved: Option<Unobserved>,
     opens: OpenOperations,
     /// The configurations on the path; the last one is being explored.
-    path: Vec<Frame<S>>,
+    path: Vec<SearchFrame<S>>,
     /// Reads that were linearized because they fitted, along the path.
     reads: Vec<u32>,
     /// By class of indeterminate operations: the number of those linearized.
     used: Vec<u32>,
     /// Classes with linearized operations, in the order in which the first of each was linearized.
     used_classes: Vec<u32>,
-    failures: Failures,
+    failures: FailureCache,
     answer: Option<Answer>,
     steps: u64,
     deepest: usize,
@@ -89,7 +98,7 @@ pub struct Wgl<'a, S: Spec> {
 
 /// A configuration on the path, and the alternatives that were tried from it.
 #[derive(Debug)]
-struct Frame<S> {
+struct SearchFrame<S> {
     state: S,
     /// The number of the current value, or `NONE` where values are not tracked.
     value: u32,
@@ -136,7 +145,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             .iter()
             .map(|operation| (partition.entries[operation.entry as usize].call, operation.end))
             .collect();
-        let phantom = prepared.values.as_ref().and_then(|values| values.phantom());
+
+        let phantom = prepared.values.as_ref().and_then(|values| values.find_phantom());
         let hard_spot = HardSpot {
             blocked: phantom.and_then(|value| {
                 let observer = prepared.required.iter().find(|operation| operation.observes == value);
@@ -144,6 +154,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             }),
             ..HardSpot::default()
         };
+
         let opens = OpenOperations::new(spans, std::mem::take(&mut prepared.by_call));
         Self {
             partition,
@@ -153,7 +164,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             .flatten(),
             growth: (prepared.grows.then(|| PendingValues::new(&partition.entries))).flatten(),
             opens,
-            path: vec![Frame {
+            path: vec![SearchFrame {
                 state: initial(&partition.entries),
                 value: prepared.values.as_ref().map_or(NONE, |values| values.initial),
                 linearized: 0,
@@ -165,7 +176,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             reads: Vec::new(),
             used: vec![0; prepared.unknown.len()],
             used_classes: Vec::new(),
-            failures: Failures::default(),
+            failures: FailureCache::default(),
             // No order can explain a read of a value that nothing writes.
             answer: phantom.map(|_| Answer::NotLinearizable),
             steps: 0,
@@ -188,12 +199,12 @@ impl<'a, S: Spec> Wgl<'a, S> {
         }
     }
 
-    fn entry(&self, r: u32) -> &'a Entry<S> {
-        self.partition.entries[self.required(r).entry as usize]
+    fn entry(&self, op_index: u32) -> &'a Entry<S> {
+        self.partition.entries[self.required(op_index).entry as usize]
     }
 
-    fn required(&self, r: u32) -> &RequiredOperation {
-        &self.prepared.required[r as usize]
+    fn required(&self, op_index: u32) -> &RequiredOperation {
+        &self.prepared.required[op_index as usize]
     }
 
     /// Puts the required operations that may be linearized next into `open`, in order of their ends, and of identical
@@ -202,17 +213,17 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.scan += 1;
         self.open.clear();
         for index in 0..self.opens.last().len() {
-            let r = self.opens.last()[index];
-            if !self.has_twin_before(r) {
-                self.open.push(r);
+            let op_index = self.opens.last()[index];
+            if !self.has_earlier_duplicate(op_index) {
+                self.open.push(op_index);
             }
         }
         self.opens.deadline()
     }
 
     /// Returns true if an identical operation was met since `scan` last changed, and marks this one as met.
-    fn has_twin_before(&mut self, r: u32) -> bool {
-        let seen = &mut self.twin_seen[self.prepared.required[r as usize].twin as usize];
+    fn has_earlier_duplicate(&mut self, op_index: u32) -> bool {
+        let seen = &mut self.twin_seen[self.prepared.required[op_index as usize].twin as usize];
         std::mem::replace(seen, self.scan) == self.scan
     }
 
@@ -220,6 +231,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// true if the search overflowed, since then nothing is known of this configuration.
     fn descend(&mut self) -> bool {
         let top = self.path.len() - 1;
+        // The search returns to a configuration after each failed child, and `tried` says where to resume.
         match self.path[top].tried {
             TriedAlternatives::All { .. } => return false,
             TriedAlternatives::Nothing => {
@@ -228,6 +240,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                 if self.linearize_reads() {
                     return true;
                 }
+
                 if self.is_known_to_fail() {
                     self.path[top].tried = TriedAlternatives::All { is_known: true };
                     return false;
@@ -239,6 +252,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             }
             TriedAlternatives::Directly { .. } | TriedAlternatives::Indeterminate { .. } => {}
         }
+
         if let TriedAlternatives::Directly { leading, below } = self.path[top].tried {
             if self.descend_by_required(leading, below) {
                 return true;
@@ -246,6 +260,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             // Node 0 of the closure is the configuration itself.
             self.path[top].tried = TriedAlternatives::Indeterminate { node: 1, below: 0 };
         }
+
         if let TriedAlternatives::Indeterminate { node, below } = self.path[top].tried
             && !self.prepared.unknown.is_empty()
         {
@@ -257,6 +272,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
                 return true;
             }
         }
+
         self.path[top].tried = TriedAlternatives::All { is_known: false };
         false
     }
@@ -269,20 +285,30 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let value = self.path[top].value;
         let awaited = self.awaited_value(value);
         leading &= awaited != NONE;
+
+        // At most two passes: the writers of the awaited value, then all other operations.
         loop {
             self.scan += 1;
             for index in 0..self.opens.last().len() {
-                let r = self.opens.last()[index];
-                let leads = awaited != NONE && self.required(r).makes == awaited;
-                if leads != leading || self.observes_other_value(value, r) || self.has_twin_before(r) || r < below {
+                let op_index = self.opens.last()[index];
+                let leads = awaited != NONE && self.required(op_index).makes == awaited;
+                if leads != leading
+                    || self.observes_other_value(value, op_index)
+                    || self.has_earlier_duplicate(op_index)
+                    || op_index < below
+                {
                     continue;
                 }
-                if let Some((state, value)) = self.try_next(&base, value, &[], r) {
-                    self.path[top].tried = TriedAlternatives::Directly { leading, below: r + 1 };
-                    self.push_configuration(Vec::new(), r, state, value);
+                if let Some((state, value)) = self.try_linearize(&base, value, &[], op_index) {
+                    self.path[top].tried = TriedAlternatives::Directly {
+                        leading,
+                        below: op_index + 1,
+                    };
+                    self.push_configuration(Vec::new(), op_index, state, value);
                     return true;
                 }
             }
+
             if !std::mem::take(&mut leading) {
                 return false;
             }
@@ -298,18 +324,19 @@ impl<'a, S: Spec> Wgl<'a, S> {
             self.overflowed = true;
             return true;
         };
+
         for (index, from) in nodes.iter().enumerate().skip(node) {
-            for &r in open.iter().filter(|&&r| r >= below) {
+            for &op_index in open.iter().filter(|&&op_index| op_index >= below) {
                 // An operation that would be overwritten at once need not be linearized.
-                if index > 0 && self.required(r).overwrites {
+                if index > 0 && self.required(op_index).overwrites {
                     continue;
                 }
-                if let Some((state, value)) = self.try_next(&from.state, from.value, &from.classes, r) {
+                if let Some((state, value)) = self.try_linearize(&from.state, from.value, &from.classes, op_index) {
                     self.path[top].tried = TriedAlternatives::Indeterminate {
                         node: index,
-                        below: r + 1,
+                        below: op_index + 1,
                     };
-                    self.push_configuration(from.classes.clone(), r, state, value);
+                    self.push_configuration(from.classes.clone(), op_index, state, value);
                     return true;
                 }
             }
@@ -324,7 +351,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if open.len() < MANY_OPEN {
             return NONE;
         }
-        let first = open.first().map_or(NONE, |&r| self.required(r).observes);
+        let first = open.first().map_or(NONE, |&op_index| self.required(op_index).observes);
         if first == value { NONE } else { first }
     }
 
@@ -334,29 +361,31 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let top = self.path.len() - 1;
         let reads_before = self.reads.len();
         let mut opens = std::mem::take(&mut self.opens);
-        let opens_more = opens.retain_last(|r| {
-            let fits = self.is_read_that_fits(r);
+        let opens_more = opens.retain_last(|op_index| {
+            let fits = self.is_legal_read(op_index);
             if fits {
-                self.reads.push(r);
+                self.reads.push(op_index);
             }
             !fits
         });
         self.opens = opens;
+
         self.steps += (self.reads.len() - reads_before) as u64;
         for index in reads_before..self.reads.len() {
-            let r = self.reads[index];
-            self.count_required(r, -1);
-            self.path[top].linearized ^= self.required(r).number();
+            let op_index = self.reads[index];
+            self.update_required_counts(op_index, -1);
+            self.path[top].linearized ^= self.required(op_index).zobrist_hash();
         }
+
         opens_more || self.opens.last().is_empty()
     }
 
     /// Returns true if a required operation is a read that is legal in the last configuration.
-    fn is_read_that_fits(&self, r: u32) -> bool {
+    fn is_legal_read(&self, op_index: u32) -> bool {
         let frame = &self.path[self.path.len() - 1];
-        self.required(r).reads
-            && !self.observes_other_value(frame.value, r)
-            && self.entry(r).step(&mut frame.state.clone())
+        self.required(op_index).reads
+            && !self.observes_other_value(frame.value, op_index)
+            && self.entry(op_index).step(&mut frame.state.clone())
     }
 
     /// Returns true if the last configuration failed before. That was already checked if it linearized no reads.
@@ -366,53 +395,61 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if self.failures.is_empty() || frame.reads_before == self.reads.len() {
             return false;
         }
+
         // Indeterminate operations are not part of the key: a failure says itself which of them it depends on.
         let key = frame.linearized ^ self.state_key(&frame.state, None);
         let Some(lack) = self.failures.rules_out(key, &self.used, &[]) else {
             return false;
         };
-        self.path[top].lack.note_after(&[], lack);
+        self.path[top].lack.merge_from_child(&[], lack);
         true
     }
 
     /// Returns true if a required operation observes another value than `value`, which is cheaper than trying it.
-    fn observes_other_value(&self, value: u32, r: u32) -> bool {
-        let observes = self.required(r).observes;
+    fn observes_other_value(&self, value: u32, op_index: u32) -> bool {
+        let observes = self.required(op_index).observes;
         observes != value && observes != NONE && self.prepared.values.is_some()
     }
 
     /// Returns the state and value after linearizing a required operation in `state`, after operations of the classes
     /// `indeterminate`; `None` if that is illegal or known to lead nowhere.
-    fn try_next(&mut self, state: &S, value: u32, indeterminate: &[u32], r: u32) -> Option<(S, u32)> {
+    fn try_linearize(&mut self, state: &S, value: u32, indeterminate: &[u32], op_index: u32) -> Option<(S, u32)> {
         self.steps += 1;
-        if self.observes_other_value(value, r) {
+        if self.observes_other_value(value, op_index) {
             return None;
         }
+
         let mut next = state.clone();
-        if !self.entry(r).step(&mut next) {
+        if !self.entry(op_index).step(&mut next) {
             return None;
         }
+
         let RequiredOperation {
             entry, observes, makes, ..
-        } = *self.required(r);
-        if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.lost(&next, Some(entry))) {
-            self.note_pinned(lost);
+        } = *self.required(op_index);
+        if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.unreachable_value(&next, Some(entry))) {
+            self.record_missing_pinned_write(lost);
             return None;
         }
+
         let next_value = if makes == NONE { value } else { makes };
         // Overwriting a value that nothing can write again would strand the reads of it that are still to come.
         if next_value != value && self.is_still_needed(value, u32::from(observes == value), indeterminate) {
-            self.note_needed(value, indeterminate);
+            self.record_missing_writer(value, indeterminate);
             return None;
         }
+
         if !self.failures.is_empty() {
             let top = self.path.len() - 1;
-            let key = self.path[top].linearized ^ self.required(r).number() ^ self.state_key(&next, Some(r));
+            let key = self.path[top].linearized
+                ^ self.required(op_index).zobrist_hash()
+                ^ self.state_key(&next, Some(op_index));
             if let Some(lack) = self.failures.rules_out(key, &self.used, indeterminate) {
-                self.path[top].lack.note_after(indeterminate, lack);
+                self.path[top].lack.merge_from_child(indeterminate, lack);
                 return None;
             }
         }
+
         Some((next, next_value))
     }
 
@@ -425,26 +462,28 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Notes that an indeterminate write that may lead to a pinned value would let the last configuration go on.
-    fn note_pinned(&mut self, number: u32) {
+    fn record_missing_pinned_write(&mut self, number: u32) {
         let Some(growth) = &self.growth else { return };
         let top = self.path.len() - 1;
         for &class in &self.used_classes {
             let unknown = &self.prepared.unknown[class as usize];
-            if growth.leads(unknown.entries[0], number) {
-                self.path[top].lack.note(class, unknown.entries.len() as u32);
+            if growth.write_may_grow_to(unknown.entries[0], number) {
+                self.path[top]
+                    .lack
+                    .record_exhausted(class, unknown.entries.len() as u32);
             }
         }
     }
 
     /// Notes that an indeterminate operation that makes `value` again would let the last configuration go on, once
     /// operations of the classes `indeterminate` are linearized.
-    fn note_needed(&mut self, value: u32, indeterminate: &[u32]) {
+    fn record_missing_writer(&mut self, value: u32, indeterminate: &[u32]) {
         let top = self.path.len() - 1;
         for (class, unknown) in (0u32..).zip(&self.prepared.unknown) {
             if unknown.makes == value {
                 let on_the_way = indeterminate.iter().filter(|&&other| other == class).count();
                 let used = unknown.entries.len() - on_the_way;
-                self.path[top].lack.note(class, used as u32);
+                self.path[top].lack.record_exhausted(class, used as u32);
             }
         }
     }
@@ -462,23 +501,25 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Linearizes operations, and appends the configuration after them to the path.
-    fn push_configuration(&mut self, indeterminate: Vec<u32>, r: u32, state: S, value: u32) {
+    fn push_configuration(&mut self, indeterminate: Vec<u32>, op_index: u32, state: S, value: u32) {
         for &class in &indeterminate {
             if self.used[class as usize] == 0 {
                 self.used_classes.push(class);
             }
-            self.count_indeterminate(class, -1);
+            self.update_indeterminate_counts(class, -1);
             self.used[class as usize] += 1;
         }
-        self.count_required(r, -1);
-        self.opens.linearize(r);
+
+        self.update_required_counts(op_index, -1);
+        self.opens.linearize(op_index);
+
         let top = self.path.len() - 1;
-        let linearized = self.path[top].linearized ^ self.required(r).number();
+        let linearized = self.path[top].linearized ^ self.required(op_index).zobrist_hash();
         self.path[top].taken = Some(LinearizedStep {
             indeterminate,
-            required: r,
+            required: op_index,
         });
-        self.path.push(Frame {
+        self.path.push(SearchFrame {
             state,
             value,
             linearized,
@@ -490,20 +531,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Notes that a required operation is linearized (a `change` of -1) or taken back (1).
-    fn count_required(&mut self, r: u32, change: i32) {
-        let one = *self.required(r);
-        self.count(one.entry, one.observes, one.makes, change);
+    fn update_required_counts(&mut self, op_index: u32, change: i32) {
+        let operation = *self.required(op_index);
+        self.update_value_counts(operation.entry, operation.observes, operation.makes, change);
     }
 
     /// Does the same for the next unused operation of an indeterminate class.
-    fn count_indeterminate(&mut self, class: u32, change: i32) {
+    fn update_indeterminate_counts(&mut self, class: u32, change: i32) {
         let unknown = &self.prepared.unknown[class as usize];
         let entry = unknown.entries[self.used[class as usize] as usize];
-        self.count(entry, NONE, unknown.makes, change);
+        self.update_value_counts(entry, NONE, unknown.makes, change);
     }
 
     /// Updates how many operations are still to observe and to make each value.
-    fn count(&mut self, entry: u32, observes: u32, makes: u32, change: i32) {
+    fn update_value_counts(&mut self, entry: u32, observes: u32, makes: u32, change: i32) {
         if let Some(growth) = &mut self.growth {
             growth.count(entry, change);
         }
@@ -514,29 +555,36 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Removes the last configuration from the path, since it failed; returns false if it was the first.
     fn backtrack(&mut self) -> bool {
-        self.note_dead_end();
+        self.record_dead_end();
         let Some(frame) = self.path.pop() else { return false };
+
         // A failure that was looked up is stored already.
         if frame.tried != (TriedAlternatives::All { is_known: true }) {
             let key = frame.linearized ^ self.state_key(&frame.state, None);
             self.failures.remember(key, &frame.lack);
         }
+
         while self.reads.len() > frame.reads_before {
-            if let Some(r) = self.reads.pop() {
-                self.count_required(r, 1);
+            if let Some(op_index) = self.reads.pop() {
+                self.update_required_counts(op_index, 1);
             }
         }
-        let Some(before) = self.path.last_mut() else {
+
+        let Some(parent) = self.path.last_mut() else {
             return false;
         };
-        let Some(taken) = before.taken.take() else { return false };
+        let Some(taken) = parent.taken.take() else { return false };
         // The parent fails for its children's reasons too, or a later lookup would prune a path that has them left.
-        before.lack.note_after(&taken.indeterminate, frame.lack.as_slice());
-        self.opens.take_back();
-        self.count_required(taken.required, 1);
+        parent
+            .lack
+            .merge_from_child(&taken.indeterminate, frame.lack.as_slice());
+
+        // Undo `push_configuration`, in reverse order.
+        self.opens.pop_configuration();
+        self.update_required_counts(taken.required, 1);
         for &class in taken.indeterminate.iter().rev() {
             self.used[class as usize] -= 1;
-            self.count_indeterminate(class, 1);
+            self.update_indeterminate_counts(class, 1);
             if self.used[class as usize] == 0 {
                 let last = self.used_classes.pop();
                 assert_eq!(last, Some(class), "classes are given back in the order they were taken");
@@ -547,7 +595,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Returns true if linearizing an operation of this class can still make a difference: an operation that is left
     /// observes the value that it makes, or may compare with it.
-    fn may_help(&self, class: u32) -> bool {
+    fn is_class_useful(&self, class: u32) -> bool {
         let makes = self.prepared.unknown[class as usize].makes;
         match &self.prepared.values {
             Some(values) if makes != NONE => {
@@ -560,19 +608,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Records the deepest dead end, since the violation is usually there and not where the search finally stops.
-    fn note_dead_end(&mut self) {
+    fn record_dead_end(&mut self) {
         let linearized = self.path.len() + self.reads.len();
         if linearized <= self.deepest {
             return;
         }
+
         self.deepest = linearized;
         let deadline = self.opens.deadline();
         self.hard_spot = HardSpot {
-            blocked: self.opens.last().first().map(|&r| self.required(r).entry),
+            blocked: self.opens.last().first().map(|&op_index| self.required(op_index).entry),
             open: self.opens.last().len(),
             in_doubt: (0..self.prepared.unknown.len())
                 .map(|class| {
-                    self.available(class, deadline)
+                    self.count_available(class, deadline)
                         .saturating_sub(self.used[class] as usize)
                 })
                 .sum(),
@@ -580,7 +629,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Returns the number of operations of a class that begin before `deadline`.
-    fn available(&self, class: usize, deadline: u64) -> usize {
+    fn count_available(&self, class: usize, deadline: u64) -> usize {
         self.prepared.unknown[class]
             .calls
             .partition_point(|&call| call < deadline)
@@ -593,7 +642,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
         for (at, frame) in self.path.iter().enumerate() {
             let until = (self.path.get(at + 1)).map_or(self.reads.len(), |next| next.reads_before);
             let reads = &self.reads[frame.reads_before..until];
-            order.extend(reads.iter().map(|&r| self.required(r).entry));
+            order.extend(reads.iter().map(|&op_index| self.required(op_index).entry));
+
             let Some(taken) = &frame.taken else { continue };
             for &class in &taken.indeterminate {
                 order.push(self.prepared.unknown[class as usize].entries[used[class as usize]]);
@@ -609,6 +659,7 @@ impl<S: Spec> Search for Wgl<'_, S> {
     fn advance(&mut self, steps: u64) -> Option<Answer> {
         let until = self.steps.saturating_add(steps);
         while self.answer.is_none() && !self.overflowed {
+            // Only required operations must be linearized. The unused indeterminate ones never took effect.
             if self.opens.last().is_empty() {
                 self.answer = Some(Answer::Linearizable(self.order()));
             } else if !self.descend() && !self.backtrack() {
@@ -628,7 +679,7 @@ impl<S: Spec> Search for Wgl<'_, S> {
         if self.overflowed {
             return u64::MAX;
         }
-        let frames = self.path.capacity() * size_of::<Frame<S>>();
+        let frames = self.path.capacity() * size_of::<SearchFrame<S>>();
         let operations = self.prepared.required.len() * size_of::<RequiredOperation>();
         self.failures.memory_bytes() + (frames + operations + self.opens.memory_bytes()) as u64
     }

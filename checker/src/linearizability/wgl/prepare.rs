@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use crate::linearizability::{Partition, QuickMap, initial};
+use crate::linearizability::{FastHashMap, Partition, initial};
 use crate::random::Draw;
 use crate::sort::sort_by_number;
 use crate::spec::{Class, Spec};
@@ -25,7 +25,7 @@ pub struct IndexedPartition {
     /// True if an operation adds to the current value.
     pub grows: bool,
     /// The makers and observers of each value; `None` if the effect of an operation is not known.
-    pub values: Option<Values>,
+    pub values: Option<ValueCounts>,
 }
 
 /// An operation that must be linearized.
@@ -50,7 +50,7 @@ pub struct RequiredOperation {
 impl RequiredOperation {
     /// Returns the number that stands for the operation in the number of a set: two outputs of splitmix64 (Steele, Lea
     /// and Flood 2014), the same in every run. Computing it costs less than looking it up.
-    pub fn number(&self) -> u128 {
+    pub fn zobrist_hash(&self) -> u128 {
         let half = |seed| Draw::new(seed).bits();
         let index = u64::from(self.entry);
         u128::from(half(index)) << 64 | u128::from(half(index | 1 << 40))
@@ -73,7 +73,7 @@ pub struct IndeterminateClass {
 
 /// The makers and observers of each value, by its number.
 #[derive(Debug)]
-pub struct Values {
+pub struct ValueCounts {
     /// The number of required operations not yet linearized that observe the value.
     pub observers: Vec<u32>,
     /// The number of operations not yet linearized, required or indeterminate, that may make the value.
@@ -87,7 +87,7 @@ pub struct Values {
     pub initial: u32,
 }
 
-impl Values {
+impl ValueCounts {
     /// Adds `change` to the observers of one value and the makers of another; either may be `NONE`.
     pub fn count(&mut self, observes: u32, makes: u32, change: i32) {
         let observers = self.observers.get_mut(observes as usize);
@@ -97,7 +97,7 @@ impl Values {
     }
 
     /// Returns a value that must be observed and that nothing ever makes, if there is one.
-    pub fn phantom(&self) -> Option<u32> {
+    pub fn find_phantom(&self) -> Option<u32> {
         (0..self.observers.len() as u32)
             .find(|&v| self.observers[v as usize] > 0 && self.makers[v as usize] == 0 && v != self.initial)
     }
@@ -116,8 +116,8 @@ impl IndexedPartition {
         let mut compared: Vec<u32> = Vec::new();
         // Operations with the same input and result are classified once, and share an entry here.
         let mut kinds: Vec<RequiredOperation> = Vec::new();
-        let mut twins: QuickMap<(&S::Op, &Option<S::Ret>), u32> = QuickMap::default();
-        let mut classes: QuickMap<&S::Op, usize> = QuickMap::default();
+        let mut twins: FastHashMap<(&S::Op, &Option<S::Ret>), u32> = FastHashMap::default();
+        let mut classes: FastHashMap<&S::Op, usize> = FastHashMap::default();
         for (index, entry) in partition.entries.iter().enumerate() {
             let twin = *twins.entry((&entry.op, &entry.ret)).or_insert_with(|| {
                 let class = entry.class();
@@ -169,7 +169,7 @@ impl IndexedPartition {
             partition.entries[required[*r as usize].entry as usize].call
         });
         let values = known.then(|| {
-            let mut values = Values {
+            let mut values = ValueCounts {
                 observers: vec![0; numbers.0.len()],
                 makers: vec![0; numbers.0.len()],
                 compared_indeterminate: vec![false; numbers.0.len()],

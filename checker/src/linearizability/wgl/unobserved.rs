@@ -17,7 +17,7 @@
 //!
 //! The search is correct without this, but takes 43 times as long on Porcupine's `c50-ok`.
 
-use super::opens::OpenOperations;
+use super::open_operations::OpenOperations;
 use super::prepare::RequiredOperation;
 use crate::linearizability::Partition;
 use crate::spec::{Class, Spec};
@@ -91,7 +91,7 @@ impl Unobserved {
         if open().any(can_be_seen) {
             return false;
         }
-        let let_in = opens.let_in_count();
+        let let_in = opens.opened_count();
         let ends = open().map(|&r| self.kinds[r as usize].end);
         let window = ends.min().unwrap_or(u64::MAX);
         let window = window.min(self.first_end[let_in]);

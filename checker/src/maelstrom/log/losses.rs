@@ -11,11 +11,11 @@ use tribunal_history::{AnomalyClass, Operation, Value};
 
 use super::super::Violations;
 use super::parse::Poll;
-use super::{LogCheck, Totals};
+use super::{LogCheck, MessageTotals};
 
 /// The offsets that one poll accounts for.
 #[derive(Clone, Copy)]
-struct Extent<'a> {
+struct PolledRange<'a> {
     first: i64,
     last: i64,
     poll: &'a Operation,
@@ -24,9 +24,9 @@ struct Extent<'a> {
 impl<'a> Poll<'a> {
     /// Returns its extent, given the start to assume if its own is unknown. An empty poll shows that the log ends
     /// before its start.
-    fn extent(&self, assumed_start: Option<i64>) -> Option<Extent<'a>> {
+    fn polled_range(&self, assumed_start: Option<i64>) -> Option<PolledRange<'a>> {
         let assumed_start = assumed_start.filter(|_| self.operation.function != "consume");
-        Some(Extent {
+        Some(PolledRange {
             first: self
                 .from
                 .or(assumed_start)
@@ -38,17 +38,17 @@ impl<'a> Poll<'a> {
 }
 
 /// The offsets that some polls account for. Each extent starts and ends later than the one before it.
-struct Coverage<'a>(Vec<Extent<'a>>);
+struct PolledRanges<'a>(Vec<PolledRange<'a>>);
 
-impl<'a> Coverage<'a> {
-    fn new(extents: impl Iterator<Item = Extent<'a>>) -> Self {
+impl<'a> PolledRanges<'a> {
+    fn new(extents: impl Iterator<Item = PolledRange<'a>>) -> Self {
         let mut extents = extents.sorted_by_key(|extent| extent.first).collect_vec();
         extents.dedup_by(|next, kept| next.last <= kept.last);
         Self(extents)
     }
 
     /// Returns a poll that should have returned this offset.
-    fn poll_of(&self, offset: i64) -> Option<&'a Operation> {
+    fn poll_covering(&self, offset: i64) -> Option<&'a Operation> {
         let started = &self.0[..self.0.partition_point(|extent| extent.first <= offset)];
         started
             .last()
@@ -61,9 +61,9 @@ impl<'a> Coverage<'a> {
 struct FinalReader<'a> {
     messages: BTreeSet<&'a Value>,
     /// The offsets that it is known to have passed.
-    passed: Coverage<'a>,
+    passed: PolledRanges<'a>,
     /// The offsets after its last poll, if that was empty.
-    end: Option<Extent<'a>>,
+    end: Option<PolledRange<'a>>,
 }
 
 impl<'a> LogCheck<'a, '_> {
@@ -81,11 +81,11 @@ impl<'a> LogCheck<'a, '_> {
                 .flat_map(|poll| &poll.records)
                 .map(|record| record.message)
                 .collect(),
-            passed: Coverage::new(polls.iter().filter_map(|poll| poll.extent(None))),
+            passed: PolledRanges::new(polls.iter().filter_map(|poll| poll.polled_range(None))),
             end: polls
                 .last()
                 .filter(|last| last.records.is_empty())
-                .and_then(|last| last.extent(assumed_start)),
+                .and_then(|last| last.polled_range(assumed_start)),
         };
         by_client.into_values().map(reader).collect()
     }
@@ -95,12 +95,12 @@ impl<'a> LogCheck<'a, '_> {
         &self,
         has_unrecorded_polls: bool,
         found: &mut Violations<'a>,
-        totals: &mut Totals,
+        totals: &mut MessageTotals,
     ) -> BTreeSet<&'a Value> {
         // A new consumer starts at the beginning, or after messages that another one has received.
         let assumed_start = (!has_unrecorded_polls).then_some(i64::MIN);
         let nonempty = self.log.polls.iter().filter(|poll| !poll.records.is_empty());
-        let passed = Coverage::new(nonempty.clone().filter_map(|poll| poll.extent(assumed_start)));
+        let passed = PolledRanges::new(nonempty.clone().filter_map(|poll| poll.polled_range(assumed_start)));
         let polled: BTreeSet<&Value> = nonempty
             .flat_map(|poll| &poll.records)
             .map(|record| record.message)
@@ -134,7 +134,7 @@ impl<'a> LogCheck<'a, '_> {
                     .map(|end| end.poll);
                 let passed = reader
                     .passed
-                    .poll_of(record.offset)
+                    .poll_covering(record.offset)
                     .filter(|_| self.is_durable && holders == 0);
                 passed.or(end).filter(is_due)
             };
@@ -151,7 +151,7 @@ impl<'a> LogCheck<'a, '_> {
                     .find(|poll| last_final.is_some_and(|last| last.operation.invoked == poll.invoked)),
             };
 
-            let (poll, why) = match (missed_by, passed.poll_of(record.offset)) {
+            let (poll, why) = match (missed_by, passed.poll_covering(record.offset)) {
                 (Some(poll), _) if self.is_durable => (poll, "It is missing from the final polls"),
                 (_, Some(poll)) if !is_polled => (poll, "No poll returned it, although polls passed that offset"),
                 (Some(poll), _) => (
@@ -172,9 +172,9 @@ impl<'a> LogCheck<'a, '_> {
             lost.insert(record.message);
             found.add(AnomalyClass::LostWrite, &[record.by, poll], || {
                 let subject = if is_acknowledged {
-                    self.history.acknowledged(record.by)
+                    self.history.describe_acknowledged_write(record.by)
                 } else {
-                    self.history.returned(record.by)
+                    self.history.describe_read_result(record.by)
                 };
                 format!("{subject} {}. {why}.", self.describe(record))
             });

@@ -23,7 +23,7 @@ use self::parse::{Log, Logs, Record};
 use super::{Guarantee, History, Violations};
 use crate::spec::ParseOperation;
 use crate::spec::fields::brief;
-use crate::verdict::with_gap;
+use crate::verdict::with_unchecked_note;
 
 /// The guarantee of the `kafka` workload.
 pub(crate) type Kafka = OffsetLog<false>;
@@ -49,7 +49,7 @@ impl<const IS_DURABLE: bool> Guarantee for OffsetLog<IS_DURABLE> {
         Ok(check(history, &Logs::parse(Self::NAME, history)?, IS_DURABLE, found))
     }
 
-    fn lost_twin(operation: &Operation) -> Option<Operation> {
+    fn make_lost_write(operation: &Operation) -> Option<Operation> {
         let key = operation
             .input
             .get("key")
@@ -73,7 +73,7 @@ fn check<'a>(
         .of("consume")
         .find(|one| one.ending == Ending::Info)
         .map(|one| one.invoked);
-    let mut totals = Totals::default();
+    let mut totals = MessageTotals::default();
     for (key, log) in &logs.by_key {
         let polled = log.polls.iter().flat_map(|poll| &poll.records);
         let records = log.acknowledged.iter().chain(polled).copied();
@@ -95,14 +95,14 @@ fn check<'a>(
         check.check_commits(found);
         let lost = check.check_losses(logs.has_unrecorded_polls, found, &mut totals);
         check.check_order(&lost, found);
-        check.check_group(open_consume, found, &mut totals);
+        check.check_consumer_group(open_consume, found, &mut totals);
     }
     totals.conclude(history, is_durable)
 }
 
 /// Numbers of messages over all keys.
 #[derive(Default)]
-struct Totals {
+struct MessageTotals {
     acknowledged: usize,
     /// Acknowledged messages that are not known to be lost, but that the polls did not confirm either.
     unconfirmed: usize,
@@ -112,7 +112,7 @@ struct Totals {
     possibly_consumed: usize,
 }
 
-impl Totals {
+impl MessageTotals {
     /// Returns the outcome of a history without violations.
     fn conclude(&self, history: &History<'_>, is_durable: bool) -> (Outcome, String) {
         if self.acknowledged == 0 {
@@ -134,7 +134,7 @@ impl Totals {
                 // A history without final polls does not claim to have read everything.
                 _ => (
                     Outcome::Pass,
-                    with_gap(
+                    with_unchecked_note(
                         "no poll missed a message",
                         &format!("{unconfirmed}, which no poll reached"),
                     ),
@@ -177,7 +177,7 @@ struct LogCheck<'a, 'h> {
 }
 
 /// The sends of one message.
-struct Attempts<'a> {
+struct SendAttempts<'a> {
     /// The first one that did not fail, or else one that did.
     first: &'a Operation,
     /// The number of those that did not fail.
@@ -194,10 +194,10 @@ impl<'a> LogCheck<'a, '_> {
         )
     }
 
-    fn attempts(&self) -> BTreeMap<&'a Value, Attempts<'a>> {
+    fn send_attempts(&self) -> BTreeMap<&'a Value, SendAttempts<'a>> {
         let mut all = BTreeMap::new();
         for &(message, send) in &self.log.sends {
-            let attempts = all.entry(message).or_insert(Attempts { first: send, count: 0 });
+            let attempts = all.entry(message).or_insert(SendAttempts { first: send, count: 0 });
             if attempts.count == 0 {
                 attempts.first = send;
             }
@@ -208,16 +208,20 @@ impl<'a> LogCheck<'a, '_> {
 
     /// Reports polled messages that no send can have written by then.
     fn check_messages(&self, found: &mut Violations<'a>) {
-        let attempts = self.attempts();
+        let attempts = self.send_attempts();
         let mut reported = BTreeSet::new();
         for record in self.log.polls.iter().flat_map(|poll| &poll.records) {
             let send = attempts.get(record.message).map(|attempts| attempts.first);
-            if let Some((class, why)) = super::unwritten(send, record.by)
+            if let Some((class, why)) = super::impossible_source_violation(send, record.by)
                 && reported.insert(record.message)
             {
                 let shown = send.into_iter().chain([record.by]).collect_vec();
                 found.add(class, &shown, || {
-                    format!("{} {}{why}.", self.history.returned(record.by), self.describe(record))
+                    format!(
+                        "{} {}{why}.",
+                        self.history.describe_read_result(record.by),
+                        self.describe(record)
+                    )
                 });
             }
         }
@@ -225,7 +229,7 @@ impl<'a> LogCheck<'a, '_> {
 
     /// Reports offsets with two messages, and messages with more offsets than sends.
     fn check_offsets(&self, found: &mut Violations<'a>) {
-        let attempts = self.attempts();
+        let attempts = self.send_attempts();
         let mut by_offset = BTreeMap::new();
         let mut by_message = BTreeMap::new();
         for record in &self.records {
@@ -239,8 +243,8 @@ impl<'a> LogCheck<'a, '_> {
             };
             if other.message != record.message {
                 found.add(AnomalyClass::WrongAnswer, &[other.by, record.by], || {
-                    let [one, two] =
-                        [other, record].map(|one| format!("{} {}", brief(one.message), self.history.place(one.by)));
+                    let [one, two] = [other, record]
+                        .map(|one| format!("{} {}", brief(one.message), self.history.describe_location(one.by)));
                     format!(
                         "Offset {} of {} has two messages: {one}, and {two}.",
                         record.offset, self.name
@@ -248,7 +252,7 @@ impl<'a> LogCheck<'a, '_> {
                 });
             } else if *copies > sends {
                 found.add(AnomalyClass::DuplicateElements, &[first.by, record.by], || {
-                    let returned = self.history.returned(record.by);
+                    let returned = self.history.describe_read_result(record.by);
                     format!(
                         "{returned} {}, but the same message is also at offset {}.",
                         self.describe(record),
@@ -262,7 +266,13 @@ impl<'a> LogCheck<'a, '_> {
     /// Reports polls that go back, or that skip a message which another poll returns.
     fn check_polls(&self, found: &mut Violations<'a>) {
         for poll in &self.log.polls {
-            let subject = || format!("A poll of {} {}", self.name, self.history.place(poll.operation));
+            let subject = || {
+                format!(
+                    "A poll of {} {}",
+                    self.name,
+                    self.history.describe_location(poll.operation)
+                )
+            };
             let shown = |other| {
                 poll.previous
                     .into_iter()
@@ -307,7 +317,7 @@ impl<'a> LogCheck<'a, '_> {
                     format!(
                         "{} listed offset {listed} of {} as committed, but no client had committed offset {missed} or \
                          a later one.",
-                        self.history.subject(list),
+                        self.history.sentence_subject(list),
                         self.name
                     )
                 });
@@ -321,7 +331,7 @@ impl<'a> LogCheck<'a, '_> {
         let mut sends = self.log.acknowledged.clone();
         if self.is_durable {
             // A poll shows the offset of a message whose send is indeterminate.
-            let attempts = self.attempts();
+            let attempts = self.send_attempts();
             sends.extend(self.records.iter().filter_map(|record| {
                 let only = attempts
                     .get(record.message)
@@ -364,7 +374,7 @@ impl<'a> LogCheck<'a, '_> {
 
     /// Reports messages that the consumer group never received, although it received a later one. `open_consume` is
     /// the start of the first indeterminate `consume`, which may have taken any messages at any later time.
-    fn check_group(&self, open_consume: Option<Seq>, found: &mut Violations<'a>, totals: &mut Totals) {
+    fn check_consumer_group(&self, open_consume: Option<Seq>, found: &mut Violations<'a>, totals: &mut MessageTotals) {
         let mut consumed: BTreeMap<i64, &Operation> = BTreeMap::new();
         let consumes = self
             .log

@@ -93,7 +93,7 @@ fn log_name_of(key: &Value) -> String {
 }
 
 /// Returns the entries of a map by the names of their logs. Any other value belongs to the operation's key.
-fn by_log<'a>(operation: &Operation, value: &'a Value) -> Vec<(String, &'a Value)> {
+fn entries_by_log<'a>(operation: &Operation, value: &'a Value) -> Vec<(String, &'a Value)> {
     match value {
         Value::Map(fields) => fields.iter().map(|(name, value)| (log_name(name), value)).collect(),
         Value::Null if key(operation).is_empty() => Vec::new(),
@@ -110,16 +110,16 @@ fn parse_offset(offset: &Value) -> Option<i64> {
 }
 
 /// Returns the field `offsets` of an input or an output.
-fn offsets(operation: &Operation, value: &Value) -> Option<BTreeMap<String, i64>> {
+fn offsets_field(operation: &Operation, value: &Value) -> Option<BTreeMap<String, i64>> {
     let entries = given(value, "offsets")
         .into_iter()
-        .flat_map(|offsets| by_log(operation, offsets));
+        .flat_map(|offsets| entries_by_log(operation, offsets));
     entries
         .map(|(key, offset)| Some((key, parse_offset(offset)?)))
         .collect()
 }
 
-fn record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
+fn parse_record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
     let [offset, message] = list(pair)?.as_array()?;
     Some(Record {
         offset: parse_offset(offset)?,
@@ -188,18 +188,18 @@ impl<'a> Logs<'a> {
                 }
             }
             "poll" | "consume" if fields.is_done() => {
-                let requested = offsets(operation, input).ok_or_else(|| fields.wrong_input(OFFSETS))?;
+                let requested = offsets_field(operation, input).ok_or_else(|| fields.wrong_input(OFFSETS))?;
                 let result = output.get("messages").or(output.get("msgs"));
                 let added = result.and_then(|result| self.add_poll(operation, &requested, result, is_final));
                 added.ok_or_else(|| fields.wrong_output(MESSAGES))?;
             }
             "commit_offsets" if operation.ending != Ending::Fail => {
-                for (key, offset) in offsets(operation, input).ok_or_else(|| fields.wrong_input(OFFSETS))? {
+                for (key, offset) in offsets_field(operation, input).ok_or_else(|| fields.wrong_input(OFFSETS))? {
                     self.log(key).commits.push((offset, operation));
                 }
             }
             "list_committed_offsets" if fields.is_done() => {
-                for (key, offset) in offsets(operation, output).ok_or_else(|| fields.wrong_output(OFFSETS))? {
+                for (key, offset) in offsets_field(operation, output).ok_or_else(|| fields.wrong_output(OFFSETS))? {
                     self.log(key).listed.push((offset, operation));
                 }
             }
@@ -232,7 +232,7 @@ impl<'a> Logs<'a> {
             let (function, arguments) = list(step)?.split_first()?;
             match (function.as_name()?, arguments) {
                 ("send", [key, sent]) if is_done => {
-                    let record = record(sent, operation)?;
+                    let record = parse_record(sent, operation)?;
                     let log = self.log(log_name_of(key));
                     log.sends.push((record.message, operation));
                     log.acknowledged.push(record);
@@ -258,7 +258,7 @@ impl<'a> Logs<'a> {
     ) -> Option<()> {
         let consumer = self.consumers.entry(operation.process).or_default();
         let has_position = operation.function != "consume" && !matches!(consumer.assignment, Assignment::Subscribed);
-        let returned = by_log(operation, result);
+        let returned = entries_by_log(operation, result);
 
         // A response may omit the keys without messages. That matters in a final poll, which then shows their ends.
         let polled_keys: Vec<&String> = match &consumer.assignment {
@@ -276,7 +276,7 @@ impl<'a> Logs<'a> {
             let pairs = if pairs.is_null() { &[] } else { list(pairs)? };
             let records: Vec<_> = pairs
                 .iter()
-                .map(|pair| record(pair, operation))
+                .map(|pair| parse_record(pair, operation))
                 .collect::<Option<_>>()?;
             let (from, previous) = match requested.get(&key) {
                 Some(from) => (Some(*from), None),

@@ -15,7 +15,7 @@ impl EtcdKv {
     /// Puts a key. Without a value or a lease, the key keeps its own.
     pub(super) fn put(&mut self, key: &Key, value: Option<&Value>, lease: Option<i64>, next: u64) -> Answer {
         let before = self.at(key, next);
-        let prev = before.map(|version| version.shown(key));
+        let prev = before.map(|version| version.to_kv(key));
         let (created, version) = before.map_or((next, 1), |before| (before.created, before.version + 1));
         // A put without a value needs an existing key. If the same transaction deleted it, etcd itself fails.
         let kept = || before.map_or_else(|| "".into(), |before| before.value.clone());
@@ -26,7 +26,7 @@ impl EtcdKv {
             value: value.cloned().unwrap_or_else(kept),
             lease: lease.or(before.map(|before| before.lease)).unwrap_or(0),
         };
-        self.change(key, version);
+        self.push_version(key, version);
         Answer::Put { prev: Some(prev) }
     }
 
@@ -57,10 +57,10 @@ impl EtcdKv {
             modified: next,
             ..Version::default()
         };
-        self.change(key, gone);
+        self.push_version(key, gone);
     }
 
-    fn change(&mut self, key: &Key, version: Version) {
+    fn push_version(&mut self, key: &Key, version: Version) {
         Arc::make_mut(self.keys.entry(key.clone()).or_default()).push(version);
     }
 

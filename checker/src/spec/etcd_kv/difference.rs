@@ -12,7 +12,7 @@ impl EtcdKv {
         let seen = ret.txn.as_ref()?;
         let now = self.clone().answer(op, Some(seen));
         match (&now.txn, self.refusal(txn, 0)) {
-            (_, Some(refusal)) => Some(self.should_refuse(txn, refusal)),
+            (_, Some(refusal)) => Some(self.describe_expected_rejection(txn, refusal)),
             (Some(txn_now), _) => txn_difference(txn, txn_now, seen).or_else(|| {
                 let now = now.revision?;
                 let seen = ret.revision?;
@@ -22,9 +22,9 @@ impl EtcdKv {
         }
     }
 
-    fn should_refuse(&self, txn: &Txn, refusal: Refusal) -> String {
+    fn describe_expected_rejection(&self, txn: &Txn, refusal: Refusal) -> String {
         let mut why = String::new();
-        txn.each(&mut |request| match (refusal, request) {
+        txn.for_each_request(&mut |request| match (refusal, request) {
             (Refusal::NoLease, Request::Edit { lease: Some(lease), .. }) if *lease != 0 => {
                 why = format!("lease {lease} does not exist");
             }
@@ -61,7 +61,7 @@ fn txn_difference(txn: &Txn, now: &TxnRet, seen: &TxnRet) -> Option<String> {
 fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> {
     match (now, seen) {
         (Answer::Range { kvs, count }, Answer::Range { .. }) => {
-            kvs_difference(request, kvs, seen.shown()).or_else(|| {
+            kvs_difference(request, kvs, seen.kvs()).or_else(|| {
                 let (now, seen) = count.zip(seen.count())?;
                 (now != seen).then(|| {
                     format!(
@@ -118,12 +118,12 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
 fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> {
     for kv in seen {
         match now.iter().find(|now| now.key == kv.key) {
-            Some(now) if !now.shows(kv) => return kv_difference(now, kv),
+            Some(now) if !now.agrees_with(kv) => return kv_difference(now, kv),
             Some(_) => {}
             None => {
                 return Some(match request {
                     Request::Select(select)
-                        if select.is_cut_first() && select.by.is_some() && select.range.limit > 0 =>
+                        if select.limits_before_sorting() && select.by.is_some() && select.range.limit > 0 =>
                     {
                         format!(
                             "{} is not among the first {} keys of the range, and only those are sorted when the \
@@ -155,7 +155,7 @@ fn kvs_difference(request: &Request, now: &[Kv], seen: &[Kv]) -> Option<String> 
 }
 
 fn kv_difference(now: &Kv, seen: &Kv) -> Option<String> {
-    (!now.shows(seen)).then(|| {
+    (!now.agrees_with(seen)).then(|| {
         format!(
             "{} was {}, but it is returned as {}",
             now.key,

@@ -51,18 +51,18 @@ use crate::spec::Entry;
 mod as_recorded;
 mod change;
 mod difference;
-mod few;
-mod plain;
+mod fast_path;
 mod range;
 mod record;
 mod refusal;
+mod small_list;
 mod txn;
 mod values;
 
-pub use few::Few;
-pub(crate) use range::shown;
+pub(crate) use range::range_response;
 pub use range::{Order, Range, Select};
 pub(crate) use refusal::Refusal;
+pub use small_list::Few;
 pub use txn::{Compare, Comparison, Keys, Target, Txn, TxnRet};
 pub use values::{Values, erasable};
 
@@ -215,19 +215,19 @@ impl Entry<EtcdKv> {
 
 impl Ret {
     /// Returns whether `seen` agrees with this result in all fields that it has.
-    fn shows(&self, seen: &Self) -> bool {
-        fits(&self.revision, &seen.revision)
+    fn agrees_with(&self, seen: &Self) -> bool {
+        agrees_if_recorded(&self.revision, &seen.revision)
             && match (&self.txn, &seen.txn) {
-                (Some(now), Some(seen)) => now.shows(seen),
+                (Some(now), Some(seen)) => now.agrees_with(seen),
                 (now, seen) => now.is_none() == seen.is_none(),
             }
     }
 }
 
 impl Answer {
-    fn shows(&self, seen: &Self) -> bool {
+    fn agrees_with(&self, seen: &Self) -> bool {
         fn all(now: &[Kv], seen: &[Kv]) -> bool {
-            now.len() == seen.len() && now.iter().zip(seen).all(|(now, seen)| now.shows(seen))
+            now.len() == seen.len() && now.iter().zip(seen).all(|(now, seen)| now.agrees_with(seen))
         }
         match (self, seen) {
             (
@@ -236,9 +236,9 @@ impl Answer {
                     kvs: seen,
                     count: seen_count,
                 },
-            ) => all(kvs, seen) && fits(count, seen_count),
+            ) => all(kvs, seen) && agrees_if_recorded(count, seen_count),
             (Self::Put { prev }, Self::Put { prev: seen }) => match (prev, seen) {
-                (Some(Some(now)), Some(Some(seen))) => now.shows(seen),
+                (Some(Some(now)), Some(Some(seen))) => now.agrees_with(seen),
                 (Some(now), Some(seen)) => now.is_none() == seen.is_none(),
                 _ => true,
             },
@@ -252,7 +252,7 @@ impl Answer {
                 let known = prev.as_ref().zip(seen.as_ref());
                 deleted == count && known.is_none_or(|(now, seen)| all(now, seen))
             }
-            (Self::Txn(now), Self::Txn(seen)) => now.shows(seen),
+            (Self::Txn(now), Self::Txn(seen)) => now.agrees_with(seen),
             _ => false,
         }
     }
@@ -277,7 +277,7 @@ fn bounds<'a>(first: &'a Key, end: Option<&'a Key>) -> (Bound<&'a Key>, Bound<&'
     (Bound::Included(first), end)
 }
 
-fn fits<T: PartialEq>(now: &Option<T>, seen: &Option<T>) -> bool {
+fn agrees_if_recorded<T: PartialEq>(now: &Option<T>, seen: &Option<T>) -> bool {
     seen.is_none() || now == seen
 }
 
@@ -295,13 +295,13 @@ impl Kv {
     }
 
     /// Returns whether `seen` agrees with this key in all fields that it has.
-    pub(crate) fn shows(&self, seen: &Self) -> bool {
+    pub(crate) fn agrees_with(&self, seen: &Self) -> bool {
         self.key == seen.key
-            && fits(&self.value, &seen.value)
-            && fits(&self.modified, &seen.modified)
-            && fits(&self.created, &seen.created)
-            && fits(&self.version, &seen.version)
-            && fits(&self.lease, &seen.lease)
+            && agrees_if_recorded(&self.value, &seen.value)
+            && agrees_if_recorded(&self.modified, &seen.modified)
+            && agrees_if_recorded(&self.created, &seen.created)
+            && agrees_if_recorded(&self.version, &seen.version)
+            && agrees_if_recorded(&self.lease, &seen.lease)
     }
 }
 
@@ -313,7 +313,7 @@ impl EtcdKv {
 
     /// Returns the current state of a key, if it exists.
     pub(crate) fn kv(&self, key: &Key) -> Option<Kv> {
-        self.at(key, self.revision).map(|version| version.shown(key))
+        self.at(key, self.revision).map(|version| version.to_kv(key))
     }
 
     /// Returns the state of a key at a revision, if it existed.
@@ -339,18 +339,18 @@ impl EtcdKv {
 
     fn select(&self, key: &Key, end: Option<&Key>, revision: u64) -> Few<Kv> {
         if end.is_none() {
-            return Few::from_iter(self.at(key, revision).map(|version| version.shown(key)));
+            return Few::from_iter(self.at(key, revision).map(|version| version.to_kv(key)));
         }
         let versions = self.versions(key, end, revision);
-        versions.map(|(key, version)| version.shown(key)).collect()
+        versions.map(|(key, version)| version.to_kv(key)).collect()
     }
 
     /// Applies `op` and returns whether `ret` agrees with its answer in all fields that it has.
-    fn step_by_answer(&mut self, op: &Op, ret: &Ret) -> bool {
-        self.answer(op, ret.txn.as_ref()).shows(ret)
+    fn step_and_compare_response(&mut self, op: &Op, ret: &Ret) -> bool {
+        self.answer(op, ret.txn.as_ref()).agrees_with(ret)
     }
 
-    /// Applies `op`. `seen` is the response that the client got, if there was one: see [`EtcdKv::selected`].
+    /// Applies `op`. `seen` is the response that the client got, if there was one: see [`EtcdKv::select_response`].
     fn answer(&mut self, op: &Op, seen: Option<&TxnRet>) -> Ret {
         let next = self.revision + 1;
         let (has_written, txn) = match op {
@@ -372,7 +372,7 @@ impl EtcdKv {
 }
 
 impl Version {
-    fn shown(&self, key: &Key) -> Kv {
+    fn to_kv(&self, key: &Key) -> Kv {
         Kv {
             key: key.clone(),
             value: Some(self.value.clone()),
@@ -393,13 +393,14 @@ impl Spec for EtcdKv {
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
-        self.plain_step(op, ret).unwrap_or_else(|| self.step_by_answer(op, ret))
+        self.try_fast_step(op, ret)
+            .unwrap_or_else(|| self.step_and_compare_response(op, ret))
     }
 
     fn class(op: &Op, ret: Option<&Ret>) -> Class {
         let reads = match (op, ret) {
             (Op::Txn(_), Some(Ret { txn: Some(txn), .. })) => !txn.has_written(),
-            (Op::Txn(txn), None) => txn.only_reads(),
+            (Op::Txn(txn), None) => txn.is_read_only(),
             _ => false,
         };
         if reads { Class::Read(None) } else { Class::Opaque }

@@ -65,7 +65,7 @@ impl Range {
     }
 
     /// Reduces all keys in the range to those that are returned.
-    pub(super) fn shown(&self, kvs: Few<Kv>) -> Few<Kv> {
+    pub(super) fn apply_limit(&self, kvs: Few<Kv>) -> Few<Kv> {
         match self.limit {
             _ if self.count_only => Few::default(),
             limit if limit > 0 && limit < kvs.len() as u64 => kvs.into_iter().take(limit as usize).collect(),
@@ -81,11 +81,11 @@ impl Range {
 
 impl Select {
     /// Returns whether the limit is applied in the order of names, before the keys are filtered and sorted.
-    pub(crate) fn is_cut_first(&self) -> bool {
+    pub(crate) fn limits_before_sorting(&self) -> bool {
         self.order == Order::None && self.bounds == [0; 4]
     }
 
-    fn is_within(&self, kv: &Kv) -> bool {
+    fn passes_filters(&self, kv: &Kv) -> bool {
         let [min_mod, max_mod, min_create, max_create] = self.bounds;
         let within = |number: Option<u64>, min, max| {
             number.is_none_or(|number| (min == 0 || min <= number) && (max == 0 || number <= max))
@@ -100,37 +100,37 @@ impl EtcdKv {
         let kvs = self.select(&range.key, range.end.as_ref(), range.at(next));
         let count = Some(kvs.len() as u64);
         Answer::Range {
-            kvs: range.shown(kvs),
+            kvs: range.apply_limit(kvs),
             count,
         }
     }
 
     /// Like [`EtcdKv::range`], for a [`Select`]. Keys that compare equal may come in any order; those in `seen` come
     /// first.
-    pub(super) fn selected(&self, select: &Select, next: u64, seen: Option<&Answer>) -> Answer {
+    pub(super) fn select_response(&self, select: &Select, next: u64, seen: Option<&Answer>) -> Answer {
         let range = &select.range;
         let found = self.select(&range.key, range.end.as_ref(), range.at(next));
         let count = found.len() as u64;
         if range.count_only {
-            return shown(Few::default(), count, false);
+            return range_response(Few::default(), count, false);
         }
         let limit = usize::try_from(range.limit)
             .ok()
             .filter(|limit| *limit > 0)
             .unwrap_or(usize::MAX);
         // One key more than the limit shows whether there are more.
-        let fetched = if select.is_cut_first() {
+        let fetched = if select.limits_before_sorting() {
             limit.saturating_add(1)
         } else {
             usize::MAX
         };
         let mut kvs: Vec<Kv> = found
             .into_iter()
-            .filter(|kv| select.is_within(kv))
+            .filter(|kv| select.passes_filters(kv))
             .take(fetched)
             .collect();
         if select.by.is_some() || select.order == Order::Descend {
-            let seen = seen.map_or(&[][..], Answer::shown);
+            let seen = seen.map_or(&[][..], Answer::kvs);
             let seen: BTreeMap<&Key, usize> = seen.iter().map(|kv| &kv.key).zip(0..).collect();
             let index = |kv: &Kv| seen.get(&kv.key).copied().unwrap_or(usize::MAX);
             kvs.sort_by(|one, other| {
@@ -154,12 +154,12 @@ impl EtcdKv {
         if select.keys_only {
             kvs.iter_mut().for_each(|kv| kv.value = None);
         }
-        shown(kvs.into(), count, more)
+        range_response(kvs.into(), count, more)
     }
 }
 
 /// Returns the response to a [`Select`].
-pub(crate) fn shown(kvs: Few<Kv>, count: u64, more: bool) -> Answer {
+pub(crate) fn range_response(kvs: Few<Kv>, count: u64, more: bool) -> Answer {
     let count = Some(count);
     Answer::Txn(Box::new(TxnRet::one(more, Answer::Range { kvs, count })))
 }
@@ -175,10 +175,10 @@ impl Answer {
     }
 
     /// Returns the keys in the response to a range, whatever kind of range it was.
-    pub(crate) fn shown(&self) -> &[Kv] {
+    pub(crate) fn kvs(&self) -> &[Kv] {
         match self {
             Self::Range { kvs, .. } => kvs,
-            Self::Txn(ret) => ret.answers.first().map_or(&[], Self::shown),
+            Self::Txn(ret) => ret.answers.first().map_or(&[], Self::kvs),
             _ => &[],
         }
     }

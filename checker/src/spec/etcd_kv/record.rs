@@ -18,11 +18,11 @@ impl Recorded for EtcdKv {
         let input = &operation.input;
         let asks = || fields.wrong_input("a key-value request in the format of the etcd-kv specification");
         let txn = match operation.function.as_str() {
-            "range" | "read" => Txn::one(Request::Range(range(input).ok_or_else(asks)?)),
-            "put" | "write" => Txn::one(put(input).ok_or_else(asks)?),
-            "delete" => Txn::one(delete(input).ok_or_else(asks)?),
-            "txn" => txn(input, DEPTH_MAX).ok_or_else(asks)?,
-            "cas" => cas(input).ok_or_else(asks)?,
+            "range" | "read" => Txn::one(Request::Range(parse_range(input).ok_or_else(asks)?)),
+            "put" | "write" => Txn::one(parse_put(input).ok_or_else(asks)?),
+            "delete" => Txn::one(parse_delete(input).ok_or_else(asks)?),
+            "txn" => parse_txn(input, DEPTH_MAX).ok_or_else(asks)?,
+            "cas" => parse_cas(input).ok_or_else(asks)?,
             "lease-revoke" => {
                 let lease = input.get("lease").and_then(Value::as_int).ok_or_else(asks)?;
                 let ret = Ret {
@@ -53,11 +53,11 @@ impl Recorded for EtcdKv {
             return Ok((Op::Txn(txn), None));
         }
         let answered = match operation.function.as_str() {
-            "read" => Some(TxnRet::one(true, read(input, &operation.output))),
+            "read" => Some(TxnRet::one(true, parse_read_result(input, &operation.output))),
             "write" if operation.output.is_null() => Some(TxnRet::one(true, Answer::Put { prev: None })),
             "cas" => parse_cas_result(input, &operation.output),
-            "txn" => txn_answer(&txn, &operation.output),
-            _ => answer(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
+            "txn" => parse_txn_response(&txn, &operation.output),
+            _ => parse_response(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
         };
         let unreadable = || fields.wrong_output("a response in the format of the etcd-kv specification");
         let ret = Ret {
@@ -87,12 +87,12 @@ impl Recorded for EtcdKv {
     }
 
     fn answer_as_told(&mut self, op: &Op, recorded: &Ret) -> Ret {
-        self.invoke(op).like(recorded)
+        self.invoke(op).restrict_to_recorded(recorded)
     }
 
     fn corrected(&mut self, op: &Op, recorded: &Ret) -> Option<Ret> {
         let now = self.invoke(op);
-        (!now.shows(recorded)).then(|| now.like(recorded))
+        (!now.agrees_with(recorded)).then(|| now.restrict_to_recorded(recorded))
     }
 
     fn label(operation: &Operation) -> String {
@@ -103,7 +103,7 @@ impl Recorded for EtcdKv {
         match operation.function.as_str() {
             "read" | "write" | "cas" => Register::label(operation),
             "put" => format!("put {keys} = {}", input.get("value").cloned().unwrap_or_default()),
-            "range" if is_done => format!("range {keys} → {}", shown(&operation.output)),
+            "range" if is_done => format!("range {keys} → {}", format_kvs(&operation.output)),
             "delete" | "range" => format!("{} {keys}", operation.function),
             "txn" if is_done => {
                 let held = operation.output.get("succeeded").and_then(Value::as_bool) == Some(true);
@@ -121,7 +121,7 @@ impl Recorded for EtcdKv {
 }
 
 /// Formats the keys in the response to a range for people.
-fn shown(output: &Value) -> String {
+fn format_kvs(output: &Value) -> String {
     let Some(Value::List(kvs)) = output.get("kvs") else {
         return output.get("count").cloned().unwrap_or_default().to_string();
     };
@@ -136,78 +136,79 @@ fn field(value: &Value, name: &str) -> Value {
     value.get(name).cloned().unwrap_or_default()
 }
 
-fn text(input: &Value, name: &str) -> Option<Key> {
+fn text_field(input: &Value, name: &str) -> Option<Key> {
     input.get(name)?.as_text().map(Key::from)
 }
 
 /// Parses a non-negative whole number that may be absent or null.
-fn number(input: &Value, name: &str) -> Option<Option<u64>> {
+fn number_field(input: &Value, name: &str) -> Option<Option<u64>> {
     given(input, name).map_or(Some(None), |number| number.as_int()?.try_into().ok().map(Some))
 }
 
-fn truth(input: &Value, name: &str) -> Option<bool> {
+fn bool_field(input: &Value, name: &str) -> Option<bool> {
     given(input, name).map_or(Some(false), Value::as_bool)
 }
 
-fn end(input: &Value) -> Option<Option<Key>> {
+fn parse_range_end(input: &Value) -> Option<Option<Key>> {
     given(input, "end").map_or(Some(None), |end| Some(Some(end.as_text()?.into())))
 }
 
-fn range(input: &Value) -> Option<Range> {
+fn parse_range(input: &Value) -> Option<Range> {
     Some(Range {
-        key: text(input, "key")?,
-        end: end(input)?,
-        revision: number(input, "revision")?.unwrap_or(0),
-        limit: number(input, "limit")?.unwrap_or(0),
-        count_only: truth(input, "count_only")?,
-        serializable: truth(input, "serializable")?,
+        key: text_field(input, "key")?,
+        end: parse_range_end(input)?,
+        revision: number_field(input, "revision")?.unwrap_or(0),
+        limit: number_field(input, "limit")?.unwrap_or(0),
+        count_only: bool_field(input, "count_only")?,
+        serializable: bool_field(input, "serializable")?,
     })
 }
 
-fn put(input: &Value) -> Option<Request> {
+fn parse_put(input: &Value) -> Option<Request> {
     Some(Request::Put {
-        key: text(input, "key")?,
+        key: text_field(input, "key")?,
         value: input.get("value")?.clone(),
         lease: given(input, "lease").map_or(Some(0), Value::as_int)?,
     })
 }
 
-fn delete(input: &Value) -> Option<Request> {
+fn parse_delete(input: &Value) -> Option<Request> {
     Some(Request::Delete {
-        key: text(input, "key")?,
-        end: end(input)?,
+        key: text_field(input, "key")?,
+        end: parse_range_end(input)?,
     })
 }
 
-fn txn(input: &Value, depth: usize) -> Option<Txn> {
+fn parse_txn(input: &Value, depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
     let list = |name: &str| given(input, name).map_or(Some(&[][..]), list);
-    let requests = |name: &str| -> Option<Few<Request>> { list(name)?.iter().map(|one| request(one, depth)).collect() };
+    let requests =
+        |name: &str| -> Option<Few<Request>> { list(name)?.iter().map(|one| parse_request(one, depth)).collect() };
     Some(Txn {
-        compares: list("if")?.iter().map(compare).collect::<Option<_>>()?,
+        compares: list("if")?.iter().map(parse_compare).collect::<Option<_>>()?,
         then: requests("then")?,
         otherwise: requests("else")?,
     })
 }
 
-fn request(input: &Value, depth: usize) -> Option<Request> {
+fn parse_request(input: &Value, depth: usize) -> Option<Request> {
     let Value::Map(map) = input else { return None };
     let (name, input) = map.iter().next().filter(|_| map.len() == 1)?;
     match name {
-        "range" => range(input).map(Request::Range),
-        "put" => put(input),
-        "delete" => delete(input),
-        "txn" => txn(input, depth).map(|txn| Request::Txn(Box::new(txn))),
+        "range" => parse_range(input).map(Request::Range),
+        "put" => parse_put(input),
+        "delete" => parse_delete(input),
+        "txn" => parse_txn(input, depth).map(|txn| Request::Txn(Box::new(txn))),
         _ => None,
     }
 }
 
-fn compare(input: &Value) -> Option<Compare> {
+fn parse_compare(input: &Value) -> Option<Compare> {
     let target = Target::named(input.get("target")?.as_text()?)?;
     let is = Comparison::named(input.get("is")?.as_text()?)?;
     let value = input.get("value")?.clone();
     (target == Target::Value || value.as_int().is_some()).then_some(Compare {
-        key: text(input, "key")?.into(),
+        key: text_field(input, "key")?.into(),
         target,
         is,
         value,
@@ -215,8 +216,8 @@ fn compare(input: &Value) -> Option<Compare> {
 }
 
 /// Converts a register's compare-and-set to a transaction. An expected null means that the key is absent.
-fn cas(input: &Value) -> Option<Txn> {
-    let key = text(input, "key")?;
+fn parse_cas(input: &Value) -> Option<Txn> {
+    let key = text_field(input, "key")?;
     let expect = input.get("expect")?;
     let (target, value) = match expect {
         Value::Null => (Target::Created, 0.into()),
@@ -229,14 +230,14 @@ fn cas(input: &Value) -> Option<Txn> {
             is: Comparison::Equal,
             value,
         }],
-        then: Few::One(put(input)?),
+        then: Few::One(parse_put(input)?),
         otherwise: Few::One(Request::Range(Range::one(&key))),
     })
 }
 
 /// Converts the result of a register's read to a response.
-fn read(input: &Value, output: &Value) -> Answer {
-    let key = text(input, "key").filter(|_| !output.is_null());
+fn parse_read_result(input: &Value, output: &Value) -> Answer {
+    let key = text_field(input, "key").filter(|_| !output.is_null());
     let kvs = key.iter().map(|key| Kv::plain(key, output)).collect();
     Answer::Range { kvs, count: None }
 }
@@ -244,12 +245,12 @@ fn read(input: &Value, output: &Value) -> Answer {
 fn parse_cas_result(input: &Value, output: &Value) -> Option<TxnRet> {
     match (output.get("swapped")?.as_bool()?, output.get("actual")) {
         (true, None) => Some(TxnRet::one(true, Answer::Put { prev: None })),
-        (false, Some(actual)) => Some(TxnRet::one(false, read(input, actual))),
+        (false, Some(actual)) => Some(TxnRet::one(false, parse_read_result(input, actual))),
         _ => None,
     }
 }
 
-fn txn_answer(txn: &Txn, output: &Value) -> Option<TxnRet> {
+fn parse_txn_response(txn: &Txn, output: &Value) -> Option<TxnRet> {
     let succeeded = output.get("succeeded")?.as_bool()?;
     let requests = if succeeded { &txn.then } else { &txn.otherwise };
     let answers: &[Value] = match output.get("responses") {
@@ -260,15 +261,15 @@ fn txn_answer(txn: &Txn, output: &Value) -> Option<TxnRet> {
     let answers = requests
         .iter()
         .zip(answers)
-        .map(|(request, output)| answer(request, output));
+        .map(|(request, output)| parse_response(request, output));
     Some(TxnRet {
         succeeded,
         answers: answers.collect::<Option<_>>()?,
     })
 }
 
-fn answer(request: &Request, output: &Value) -> Option<Answer> {
-    let kvs = |kvs: &Value| list(kvs)?.iter().map(kv).collect::<Option<Few<Kv>>>();
+fn parse_response(request: &Request, output: &Value) -> Option<Answer> {
+    let kvs = |kvs: &Value| list(kvs)?.iter().map(parse_kv).collect::<Option<Few<Kv>>>();
     match request {
         Request::Range(range) => Some(Answer::Range {
             kvs: match output.get("kvs") {
@@ -276,32 +277,32 @@ fn answer(request: &Request, output: &Value) -> Option<Answer> {
                 None if range.count_only => Few::default(),
                 None => return None,
             },
-            count: number(output, "count")?,
+            count: number_field(output, "count")?,
         }),
         Request::Put { .. } => Some(Answer::Put {
             prev: match output.get("prev") {
                 None => None,
                 Some(Value::Null) => Some(None),
-                Some(prev) => Some(Some(kv(prev)?)),
+                Some(prev) => Some(Some(parse_kv(prev)?)),
             },
         }),
         Request::Delete { .. } => Some(Answer::Delete {
-            deleted: number(output, "deleted")??,
+            deleted: number_field(output, "deleted")??,
             prev: output.get("prev").map(kvs).map_or(Some(None), |prev| prev.map(Some))?,
         }),
         // These requests are not recorded in this form.
         Request::Select(_) | Request::Edit { .. } => None,
-        Request::Txn(inner) => txn_answer(inner, output).map(|txn| Answer::Txn(Box::new(txn))),
+        Request::Txn(inner) => parse_txn_response(inner, output).map(|txn| Answer::Txn(Box::new(txn))),
     }
 }
 
-fn kv(value: &Value) -> Option<Kv> {
+fn parse_kv(value: &Value) -> Option<Kv> {
     Some(Kv {
-        key: text(value, "key")?,
+        key: text_field(value, "key")?,
         value: value.get("value").cloned(),
-        modified: number(value, "mod")?,
-        created: number(value, "create")?,
-        version: number(value, "version")?,
+        modified: number_field(value, "mod")?,
+        created: number_field(value, "create")?,
+        version: number_field(value, "version")?,
         lease: given(value, "lease").map_or(Some(None), |lease| lease.as_int().map(Some))?,
     })
 }

@@ -83,18 +83,18 @@ impl Request {
             .filter(|revision| *revision > 0)
     }
 
-    fn can_be_refused(&self) -> bool {
+    fn can_be_rejected(&self) -> bool {
         match self {
             Self::Edit { .. } => true,
-            Self::Txn(txn) => txn.can_be_refused(),
+            Self::Txn(txn) => txn.can_be_rejected(),
             _ => self.revision().is_some(),
         }
     }
 }
 
 impl Txn {
-    fn can_be_refused(&self) -> bool {
-        self.then.iter().chain(&self.otherwise).any(Request::can_be_refused)
+    fn can_be_rejected(&self) -> bool {
+        self.then.iter().chain(&self.otherwise).any(Request::can_be_rejected)
     }
 
     /// Returns whether the transaction makes the same changes at a revision whatever its keys hold.
@@ -109,9 +109,9 @@ impl Txn {
 
     /// Returns whether the transaction is refused whatever its keys hold, because it names a lease: histories with
     /// leases are recorded in another form, so it does not exist.
-    pub(crate) fn is_refused(&self) -> bool {
+    pub(crate) fn is_always_rejected(&self) -> bool {
         let names_lease = |request: &Request| match request {
-            Request::Txn(inner) => inner.is_refused(),
+            Request::Txn(inner) => inner.is_always_rejected(),
             Request::Edit { lease, .. } => lease.is_some_and(|lease| lease != 0),
             _ => false,
         };
@@ -120,11 +120,11 @@ impl Txn {
 
     /// Returns the same changes without reads, and without branches that are never taken. Without leases, the result of
     /// comparing them is known.
-    pub(crate) fn reduced(&self, has_leases: bool) -> Self {
+    pub(crate) fn writes_only(&self, has_leases: bool) -> Self {
         let is_known = |compare: &Compare| !has_leases && compare.target == Target::Lease;
         let branch = |requests: &[Request]| -> Few<Request> {
             let reduced = requests.iter().filter_map(|request| match request {
-                Request::Txn(inner) => Some(Request::Txn(Box::new(inner.reduced(has_leases)))),
+                Request::Txn(inner) => Some(Request::Txn(Box::new(inner.writes_only(has_leases)))),
                 _ if request.range().is_some() && request.revision().is_none() => None,
                 _ => Some(request.clone()),
             });
@@ -155,19 +155,19 @@ impl Txn {
     }
 
     /// Returns whether the transaction changes a key twice. It is refused then, whichever branches it would take.
-    pub(crate) fn changes_twice(&self) -> bool {
-        changes(&self.then).is_none() || changes(&self.otherwise).is_none()
+    pub(crate) fn changes_key_twice(&self) -> bool {
+        puts_and_deletes(&self.then).is_none() || puts_and_deletes(&self.otherwise).is_none()
     }
 }
 
 /// The first key of a range, and its exclusive end.
-type Span<'a> = (&'a Key, Option<&'a Key>);
+type KeyRange<'a> = (&'a Key, Option<&'a Key>);
 
 /// Returns the puts and deletes of these requests; none if they put a key twice, or put and delete it. Only one branch
 /// of a nested transaction is taken, so both may put the same key. A later nested transaction may delete what an
 /// earlier one has put. An end that means all keys is compared like any other name here, so such a delete never
 /// conflicts with a put.
-fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
+fn puts_and_deletes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<KeyRange<'_>>)> {
     let mut puts = BTreeSet::new();
     let mut deletes = Vec::new();
     for request in requests {
@@ -175,7 +175,7 @@ fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
             deletes.push((key, end.as_ref()));
         }
     }
-    let is_deleted = |deletes: &[Span<'_>], put: &Key| {
+    let is_deleted = |deletes: &[KeyRange<'_>], put: &Key| {
         deletes.iter().any(|(key, end)| match end {
             None => *key == put,
             Some(end) => *key <= put && put < *end,
@@ -183,8 +183,8 @@ fn changes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<Span<'_>>)> {
     };
     for request in requests {
         if let Request::Txn(txn) = request {
-            let then = changes(&txn.then)?;
-            let otherwise = changes(&txn.otherwise)?;
+            let then = puts_and_deletes(&txn.then)?;
+            let otherwise = puts_and_deletes(&txn.otherwise)?;
             for key in &then.0 | &otherwise.0 {
                 if is_deleted(&deletes, key) || !puts.insert(key) {
                     return None;
@@ -202,11 +202,11 @@ impl EtcdKv {
     /// Returns the reason why a transaction is refused in this state, if every revision before `compacted` was
     /// compacted.
     pub(crate) fn refusal(&self, txn: &Txn, compacted: u64) -> Option<Refusal> {
-        if !txn.can_be_refused() {
+        if !txn.can_be_rejected() {
             return None;
         }
         let mut refusal = None;
-        self.reasons(txn, self.revision, compacted, &mut |reason| {
+        self.for_each_rejection_reason(txn, self.revision, compacted, &mut |reason| {
             refusal = refusal.or(Some(reason))
         });
         refusal
@@ -214,16 +214,16 @@ impl EtcdKv {
 
     /// Returns whether a transaction could be refused for this reason at a revision, if every one before `compacted`
     /// was compacted.
-    pub(crate) fn may_refuse(&self, txn: &Txn, reason: Refusal, revision: u64, compacted: u64) -> bool {
+    pub(crate) fn may_reject(&self, txn: &Txn, reason: Refusal, revision: u64, compacted: u64) -> bool {
         let mut may = false;
-        self.reasons(txn, revision, compacted, &mut |found| may |= found == reason);
+        self.for_each_rejection_reason(txn, revision, compacted, &mut |found| may |= found == reason);
         may
     }
 
-    fn reasons(&self, txn: &Txn, now: u64, compacted: u64, see: &mut dyn FnMut(Refusal)) {
-        for request in txn.branch(self.hold(txn, now)) {
+    fn for_each_rejection_reason(&self, txn: &Txn, now: u64, compacted: u64, see: &mut dyn FnMut(Refusal)) {
+        for request in txn.branch(self.comparisons_hold(txn, now)) {
             match request {
-                Request::Txn(inner) => self.reasons(inner, now, compacted, see),
+                Request::Txn(inner) => self.for_each_rejection_reason(inner, now, compacted, see),
                 Request::Edit { key, value, lease } => {
                     // Histories with leases are recorded in another form, so this one does not exist.
                     if lease.is_some_and(|lease| lease != 0) {

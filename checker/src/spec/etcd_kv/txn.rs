@@ -145,19 +145,19 @@ impl Txn {
     }
 
     /// Visits all requests of both branches, including those of nested transactions.
-    pub(crate) fn each<'a>(&'a self, see: &mut dyn FnMut(&'a Request)) {
+    pub(crate) fn for_each_request<'a>(&'a self, see: &mut dyn FnMut(&'a Request)) {
         self.visit(&mut |request| see(request), &mut |_| {});
     }
 
     /// Returns whether the transaction or a nested one has a request that matches `like`.
     pub(crate) fn has(&self, like: impl Fn(&Request) -> bool) -> bool {
         let mut found = false;
-        self.each(&mut |request| found |= like(request));
+        self.for_each_request(&mut |request| found |= like(request));
         found
     }
 
     /// Returns the keys and ranges that the transaction or a nested one requests or compares.
-    pub(crate) fn spans(&self) -> Vec<(&Key, Option<&Key>)> {
+    pub(crate) fn key_ranges(&self) -> Vec<(&Key, Option<&Key>)> {
         let mut spans = Vec::new();
         let mut compared = Vec::new();
         self.visit(&mut |request| spans.extend(request.keys()), &mut |compare| {
@@ -168,14 +168,14 @@ impl Txn {
     }
 
     /// Returns the oldest revision that a request of either branch names.
-    pub(crate) fn oldest(&self) -> Option<u64> {
+    pub(crate) fn oldest_revision(&self) -> Option<u64> {
         let mut oldest = None;
-        self.each(&mut |request| oldest = oldest.into_iter().chain(request.revision()).min());
+        self.for_each_request(&mut |request| oldest = oldest.into_iter().chain(request.revision()).min());
         oldest
     }
 
     /// Returns whether the transaction only reads.
-    pub(crate) fn only_reads(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         !self.has(|request| request.range().is_none() && !matches!(request, Request::Txn(_)))
     }
 
@@ -205,25 +205,25 @@ impl TxnRet {
     }
 
     /// Returns whether `seen` agrees with this answer in all fields that it has.
-    pub(super) fn shows(&self, seen: &Self) -> bool {
+    pub(super) fn agrees_with(&self, seen: &Self) -> bool {
         let answers = self.answers.iter().zip(&seen.answers);
         self.succeeded == seen.succeeded
             && self.answers.len() == seen.answers.len()
-            && answers.into_iter().all(|(now, seen)| now.shows(seen))
+            && answers.into_iter().all(|(now, seen)| now.agrees_with(seen))
     }
 }
 
 impl EtcdKv {
     /// Applies a transaction as a part of the change that would create revision `next`. `seen` is the response that the
-    /// client got, if there was one: see [`EtcdKv::selected`].
+    /// client got, if there was one: see [`EtcdKv::select_response`].
     pub(super) fn txn(&mut self, txn: &Txn, next: u64, seen: Option<&TxnRet>) -> TxnRet {
-        let succeeded = self.hold(txn, next - 1);
+        let succeeded = self.comparisons_hold(txn, next - 1);
         let requests = txn.branch(succeeded).iter().enumerate();
         let answers = requests.map(|(at, request)| {
             let seen = seen.and_then(|seen| seen.answers.get(at));
             match request {
                 Request::Range(range) => self.range(range, next),
-                Request::Select(select) => self.selected(select, next, seen),
+                Request::Select(select) => self.select_response(select, next, seen),
                 Request::Put { key, value, lease } => self.put(key, Some(value), Some(*lease), next),
                 Request::Edit { key, value, lease } => self.put(key, value.as_ref(), *lease, next),
                 Request::Delete { key, end } => self.delete(key, end.as_ref(), next),
@@ -243,7 +243,7 @@ impl EtcdKv {
     }
 
     /// Returns whether all comparisons of a transaction hold at a revision.
-    pub(super) fn hold(&self, txn: &Txn, revision: u64) -> bool {
+    pub(super) fn comparisons_hold(&self, txn: &Txn, revision: u64) -> bool {
         txn.compares.iter().all(|compare| self.holds(compare, revision))
     }
 
@@ -319,7 +319,7 @@ impl Target {
 
 impl Comparison {
     /// Returns the operator as it is recorded and shown.
-    pub(crate) fn sign(self) -> &'static str {
+    pub(crate) fn symbol(self) -> &'static str {
         match self {
             Self::Equal => "=",
             Self::Differs => "!=",
@@ -331,7 +331,7 @@ impl Comparison {
     /// Parses an operator.
     pub(crate) fn named(sign: &str) -> Option<Self> {
         let all = [Self::Equal, Self::Differs, Self::Less, Self::Greater];
-        all.into_iter().find(|is| is.sign() == sign)
+        all.into_iter().find(|is| is.symbol() == sign)
     }
 
     pub(super) fn holds(self, now: &Value, other: &Value) -> bool {

@@ -17,7 +17,7 @@ pub struct Values<const LOCAL: bool>(BTreeMap<Key, Value>);
 
 /// Returns whether an operation can be checked without revisions. An operation on a lease cannot, nor an indeterminate
 /// txn that compares revisions.
-fn can_be_erased(op: &Op, ret: Option<&Ret>) -> bool {
+fn is_checkable_without_revisions(op: &Op, ret: Option<&Ret>) -> bool {
     let Op::Txn(txn) = op else { return false };
     let mut has_lease = false;
     let mut is_nested = false;
@@ -30,13 +30,13 @@ fn can_be_erased(op: &Op, ret: Option<&Ret>) -> bool {
             Request::Txn(_) | Request::Select(_) | Request::Edit { .. } => is_nested = true,
             _ => {}
         },
-        &mut |compare| names_revisions |= !is_about_values(compare),
+        &mut |compare| names_revisions |= !compares_value_or_existence(compare),
     );
     !has_lease && !is_nested && (ret.is_some() || !names_revisions)
 }
 
 /// Returns whether a comparison concerns the value or the existence of a key.
-fn is_about_values(compare: &Compare) -> bool {
+fn compares_value_or_existence(compare: &Compare) -> bool {
     match compare.target {
         Target::Value => true,
         Target::Modified | Target::Created | Target::Version => {
@@ -50,7 +50,7 @@ fn is_about_values(compare: &Compare) -> bool {
 pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Option<bool> {
     let mut is_local = true;
     for (op, ret) in operations {
-        if !can_be_erased(&op, ret.as_ref()) {
+        if !is_checkable_without_revisions(&op, ret.as_ref()) {
             return None;
         }
         is_local &= matches!(&op, Op::Txn(txn) if only_key(txn).is_some() || txn.then.len() + txn.otherwise.len() == 0);
@@ -60,11 +60,11 @@ pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Opti
 
 /// Returns the key of a txn that concerns only one.
 fn only_key(txn: &Txn) -> Option<&Key> {
-    let (key, end) = txn.spans().into_iter().all_equal_value().ok()?;
+    let (key, end) = txn.key_ranges().into_iter().all_equal_value().ok()?;
     (end.is_none() && txn.has(|request| request.keys().is_some())).then_some(key)
 }
 
-fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
+fn strip_revisions(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
     let Op::Txn(mut txn) = op else {
         return (Txn::default(), None);
     };
@@ -73,8 +73,8 @@ fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
     };
     if ret.succeeded {
         // All comparisons held, so the remaining ones did too.
-        txn.compares.retain(is_about_values);
-    } else if !txn.compares.iter().all(is_about_values) {
+        txn.compares.retain(compares_value_or_existence);
+    } else if !txn.compares.iter().all(compares_value_or_existence) {
         // One of the comparisons failed, but it is not known which.
         txn = Txn {
             compares: Vec::new(),
@@ -102,11 +102,11 @@ fn erase(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
         *requests = kept.into();
         ret.answers = answers.into();
     }
-    ret.answers.iter_mut().for_each(erase_answer);
+    ret.answers.iter_mut().for_each(strip_response_revisions);
     (txn, Some(ret))
 }
 
-fn erase_answer(answer: &mut Answer) {
+fn strip_response_revisions(answer: &mut Answer) {
     let erase = |kv: &mut Kv| {
         kv.modified = None;
         kv.created = None;
@@ -118,7 +118,7 @@ fn erase_answer(answer: &mut Answer) {
         Answer::Put { prev: Some(Some(prev)) } => erase(prev),
         Answer::Put { .. } => {}
         Answer::Delete { prev, .. } => prev.iter_mut().flatten().for_each(erase),
-        Answer::Txn(inner) => inner.answers.iter_mut().for_each(erase_answer),
+        Answer::Txn(inner) => inner.answers.iter_mut().for_each(strip_response_revisions),
     }
 }
 
@@ -136,12 +136,12 @@ impl<const LOCAL: bool> Values<LOCAL> {
         }
     }
 
-    fn answer(&mut self, request: &Request) -> Answer {
+    fn respond(&mut self, request: &Request) -> Answer {
         match request {
             Request::Range(range) => {
                 let kvs = self.select(&range.key, range.end.as_ref());
                 let count = Some(kvs.len() as u64);
-                let kvs = range.shown(kvs);
+                let kvs = range.apply_limit(kvs);
                 Answer::Range { kvs, count }
             }
             Request::Put { key, value, .. } => {
@@ -174,12 +174,12 @@ impl<const LOCAL: bool> Spec for Values<LOCAL> {
         let requests = if succeeded { &txn.then } else { &txn.otherwise };
         TxnRet {
             succeeded,
-            answers: requests.iter().map(|request| self.answer(request)).collect(),
+            answers: requests.iter().map(|request| self.respond(request)).collect(),
         }
     }
 
     fn is_valid_step(&mut self, txn: &Txn, ret: &TxnRet) -> bool {
-        self.invoke(txn).shows(ret)
+        self.invoke(txn).agrees_with(ret)
     }
 
     fn partition(txn: &Txn) -> Option<&str> {
@@ -252,12 +252,12 @@ impl<const LOCAL: bool> Recorded for Values<LOCAL> {
 
     fn parse(operation: &Operation) -> Result<(Txn, Option<TxnRet>), ParseOperation> {
         let (op, ret) = EtcdKv::parse(operation)?;
-        if !can_be_erased(&op, ret.as_ref()) {
+        if !is_checkable_without_revisions(&op, ret.as_ref()) {
             return Err(
                 Fields::of::<Self>(operation).wrong_function("an operation that can be checked without revisions")
             );
         }
-        Ok(erase(op, ret))
+        Ok(strip_revisions(op, ret))
     }
 
     fn label(operation: &Operation) -> String {

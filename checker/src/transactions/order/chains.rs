@@ -8,13 +8,13 @@ use std::iter;
 
 use super::super::accesses::{Accesses, INITIAL};
 use super::super::groups::Groups;
-use super::States;
+use super::StateNumbering;
 
 const NONE: u32 = u32::MAX;
 
 /// The versions of all keys. The initial version of each key is numbered after the written ones, and a chain is named
 /// by its first version.
-pub(super) struct Chains {
+pub(super) struct VersionChains {
     /// By transaction: the versions that it read.
     pub reads: Groups<u32>,
     /// By version: the transactions that read it.
@@ -29,7 +29,7 @@ pub(super) struct Chains {
     pub last: Vec<u32>,
 }
 
-impl Chains {
+impl VersionChains {
     /// Links the versions. Fails with two transactions that both replaced the same version: a lost update.
     pub(super) fn new(accesses: &Accesses) -> Result<Self, [u32; 2]> {
         let written = accesses.version_count();
@@ -88,7 +88,7 @@ impl Chains {
     }
 
     /// Adds the edges that hold in every version order.
-    pub(super) fn known_edges(&self, accesses: &Accesses, states: &States, edges: &mut Vec<(u32, u32)>) {
+    pub(super) fn add_known_edges(&self, accesses: &Accesses, states: &StateNumbering, edges: &mut Vec<(u32, u32)>) {
         for version in 0..self.writers.len() as u32 {
             let writer = self.writers[version as usize];
             let next = self.next[version as usize];

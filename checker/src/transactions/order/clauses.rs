@@ -49,7 +49,7 @@ pub(super) struct Clauses {
 
 impl Clauses {
     /// Adds a variable, and returns its first literal.
-    pub(super) fn variable(&mut self) -> Literal {
+    pub(super) fn add_variable(&mut self) -> Literal {
         self.assignments.push(None);
         self.met.push(DECISION);
         self.watchers.extend([Vec::new(), Vec::new()]);
@@ -63,7 +63,7 @@ impl Clauses {
     }
 
     /// Adds a clause whose literals are all false. It is only kept as a premise of what [`Self::learn`] derives.
-    pub(super) fn conflict(&mut self, literals: Vec<Literal>) -> ClauseId {
+    pub(super) fn add_conflict_clause(&mut self, literals: Vec<Literal>) -> ClauseId {
         self.push(literals, Vec::new())
     }
 

@@ -39,7 +39,7 @@ pub(super) struct OrderedDag {
     newest: [Vec<u32>; 2],
     order: Vec<u32>,
     positions: Vec<u32>,
-    /// The first position that has changed since [`Self::take_first_change`].
+    /// The first position that has changed since [`Self::take_unchanged_prefix_len`].
     first_change: u32,
     /// By direction and state: the number of the last search that reached it.
     reached: [Vec<u32>; 2],
@@ -72,7 +72,7 @@ impl OrderedDag {
             }
         }
         if order.len() < count {
-            return Err(cycle_among_waiting(&backward, &waits));
+            return Err(cycle_among_unsorted(&backward, &waits));
         }
         Ok(Self {
             fixed: [forward, backward],
@@ -99,12 +99,12 @@ impl OrderedDag {
     }
 
     /// Returns the length of the prefix of the order that is unchanged since the last call.
-    pub(super) fn take_first_change(&mut self) -> usize {
+    pub(super) fn take_unchanged_prefix_len(&mut self) -> usize {
         std::mem::replace(&mut self.first_change, NONE) as usize
     }
 
     /// Returns the number of added edges.
-    pub(super) fn added(&self) -> usize {
+    pub(super) fn added_edge_count(&self) -> usize {
         self.added.len()
     }
 
@@ -123,7 +123,7 @@ impl OrderedDag {
         let high = sources.iter().map(|source| self.position(*source)).max();
         if let Some(high) = high.filter(|high| *high > low) {
             self.searches += 1;
-            let descendants = self.search(FORWARD, &[target], (low, high), sources, usize::MAX);
+            let descendants = self.mark_reachable(FORWARD, &[target], (low, high), sources, usize::MAX);
             if let Some(&source) = sources.iter().find(|source| self.is_reached(FORWARD, **source)) {
                 let parent = |state: &u32| (*state != target).then(|| self.parents[*state as usize].0);
                 let labeled = |state: u32| (state, self.parents[state as usize].1);
@@ -134,8 +134,8 @@ impl OrderedDag {
             }
             // Either the descendants of the target move behind the sources, or the ancestors of the sources move in
             // front of the target. The smaller set disturbs less of an order that was mostly right.
-            let ancestors = self.search(BACKWARD, sources, (low, high), &[], descendants);
-            self.shift(if ancestors < descendants { BACKWARD } else { FORWARD }, low, high);
+            let ancestors = self.mark_reachable(BACKWARD, sources, (low, high), &[], descendants);
+            self.move_reached_states(if ancestors < descendants { BACKWARD } else { FORWARD }, low, high);
         }
         for &source in sources {
             let index = self.added.len() as u32;
@@ -156,7 +156,7 @@ impl OrderedDag {
     /// `count_max` states, or soon after one of `goals` is reached.
     ///
     /// An added edge is followed only when the fixed ones lead no further, so each path has as few as possible.
-    fn search(
+    fn mark_reachable(
         &mut self,
         direction: usize,
         starts: &[u32],
@@ -200,7 +200,7 @@ impl OrderedDag {
     }
 
     /// Moves the states that the last search reached to one end of a range of positions.
-    fn shift(&mut self, direction: usize, low: u32, high: u32) {
+    fn move_reached_states(&mut self, direction: usize, low: u32, high: u32) {
         let range = low as usize..=high as usize;
         let comes_first = |state: &u32| self.is_reached(direction, *state) == (direction == BACKWARD);
         let (first, last): (Vec<u32>, Vec<u32>) = self.order[range].iter().copied().partition(comes_first);
@@ -215,7 +215,7 @@ impl OrderedDag {
 
 /// Returns a cycle among the states that a topological sort left over. Each of them waits for another one, so walking
 /// backward must repeat a state.
-fn cycle_among_waiting(backward: &Groups<u32>, waits: &[u32]) -> LabeledCycle {
+fn cycle_among_unsorted(backward: &Groups<u32>, waits: &[u32]) -> LabeledCycle {
     let is_waiting = |state: &u32| waits[*state as usize] > 0;
     let mut path = Vec::new();
     let mut indexes = vec![NONE; waits.len()];

@@ -5,6 +5,15 @@
 //! of choices leaves the graph without a cycle (Papadimitriou 1979; for snapshot isolation, Huang et al., PolySI, VLDB
 //! 2023). This is NP-complete, and the number of pairs is quadratic.
 //!
+//! ```text
+//! T1: write x = 1
+//! T2: write x = 2, write y = 2
+//! T3: read x = 1, read y = 2
+//!
+//! x = 1 before x = 2:   T3 --rw--> T2 --wr--> T3    a cycle, so this choice is ruled out
+//! x = 2 before x = 1:   T2, T1, T3                  a serial order
+//! ```
+//!
 //! Most pairs never matter, so they are not listed. The search keeps one topological order of the graph (`dag`) and
 //! replays it. Only where two chains overlap does it choose between them, repair the order, and replay on. A choice
 //! that closes a cycle yields a clause, which rules out that combination from then on (`clauses`). If the replay reaches
@@ -19,10 +28,10 @@ mod dag;
 use std::collections::BTreeSet;
 
 use super::accesses::{Accesses, INITIAL};
-use super::graph::{Graph, View, successors};
+use super::graph::{Graph, GraphView, successors};
 use crate::budget::{Budget, Limit};
-use crate::linearizability::QuickMap;
-use chains::Chains;
+use crate::linearizability::FastHashMap;
+use chains::VersionChains;
 use clauses::{ClauseId, Clauses, Literal};
 use dag::{FIXED, LabeledCycle, OrderedDag};
 
@@ -54,33 +63,35 @@ pub(super) struct Refutation {
 pub(super) fn search(
     accesses: &Accesses,
     orders: &Graph,
-    view: View,
+    view: GraphView,
     priority: &mut [[u64; 2]],
     budget: &mut Budget,
 ) -> OrderResult {
-    let chains = match Chains::new(accesses) {
+    let chains = match VersionChains::new(accesses) {
         Ok(chains) => chains,
         Err(lost_update) => {
             return OrderResult::Refuted(Refutation {
-                nodes: with_sources(accesses, lost_update.into()),
+                nodes: with_read_sources(accesses, lost_update.into()),
                 anti_dependencies: 1,
             });
         }
     };
+
     let halves = 1 + u32::from(view.is_split);
-    let states = States {
+    let states = StateNumbering {
         halves,
         transactions: accesses.nodes().end,
         first_hub: orders.nodes() as u32 * halves,
     };
     let edges_from = |state| successors(orders, view, state).map(move |to| (state, to));
     let mut edges: Vec<(u32, u32)> = (0..states.first_hub).flat_map(edges_from).collect();
-    chains.known_edges(accesses, &states, &mut edges);
+    chains.add_known_edges(accesses, &states, &mut edges);
     let problem = Polygraph {
         accesses,
         chains,
         states,
     };
+
     let count = problem.states.first_hub as usize + 2 * accesses.keys();
     let states = &problem.states;
     let first_priority = |state| {
@@ -89,10 +100,11 @@ pub(super) fn search(
     };
     budget.spend((count + edges.len()) as u64);
     let mut search = match OrderedDag::new(count, &edges, first_priority) {
-        Ok(dag) => Search::new(&problem, dag),
+        Ok(dag) => OrderSearch::new(&problem, dag),
         Err(cycle) => return OrderResult::Refuted(problem.refutation([&cycle], &[])),
     };
     drop(edges);
+
     let result = search.run(budget);
     for (node, priority) in (0..).zip(priority) {
         *priority = [states.begin(node), states.commit(node)].map(|state| u64::from(search.dag.position(state)));
@@ -101,14 +113,14 @@ pub(super) fn search(
 }
 
 /// The numbering of the graph's states: those of transactions, those of the helpers for real time, and two hubs per key.
-struct States {
+struct StateNumbering {
     /// The number of states per transaction.
     halves: u32,
     transactions: u32,
     first_hub: u32,
 }
 
-impl States {
+impl StateNumbering {
     fn begin(&self, node: u32) -> u32 {
         node * self.halves
     }
@@ -131,8 +143,8 @@ impl States {
 /// The transactions with their known dependencies and their open choices.
 struct Polygraph<'a> {
     accesses: &'a Accesses,
-    chains: Chains,
-    states: States,
+    chains: VersionChains,
+    states: StateNumbering,
 }
 
 impl Polygraph<'_> {
@@ -169,6 +181,7 @@ impl Polygraph<'_> {
                 let hub = state.checked_sub(states.first_hub);
                 chains.extend(hub.map(|hub| self.accesses.version_count() as u32 + hub / 2));
             }
+
             // An edge that leaves a begin leads to the transaction's own commit, or is a read-write dependency.
             let targets = cycle.iter().cycle().skip(1);
             let is_anti = |((from, _), (to, _)): &(&(u32, u32), &(u32, u32))| {
@@ -178,17 +191,18 @@ impl Polygraph<'_> {
             };
             anti_dependencies = anti_dependencies.max(cycle.iter().zip(targets).filter(is_anti).count());
         }
+
         let versions = chains.into_iter().flat_map(|chain| self.chains.versions(chain));
         nodes.extend(versions.map(|version| self.chains.writers[version as usize]));
         Refutation {
-            nodes: with_sources(self.accesses, nodes),
+            nodes: with_read_sources(self.accesses, nodes),
             anti_dependencies,
         }
     }
 }
 
 /// Adds the transactions that these have read from, and sorts them.
-fn with_sources(accesses: &Accesses, mut nodes: BTreeSet<u32>) -> Vec<u32> {
+fn with_read_sources(accesses: &Accesses, mut nodes: BTreeSet<u32>) -> Vec<u32> {
     nodes.remove(&INITIAL);
     let reads = nodes.iter().flat_map(|node| accesses.reads(*node));
     let sources: Vec<u32> = reads.map(|(_, writer)| *writer).collect();
@@ -196,7 +210,7 @@ fn with_sources(accesses: &Accesses, mut nodes: BTreeSet<u32>) -> Vec<u32> {
     nodes.into_iter().collect()
 }
 
-struct Search<'a> {
+struct OrderSearch<'a> {
     problem: &'a Polygraph<'a>,
     dag: OrderedDag,
     clauses: Clauses,
@@ -204,15 +218,15 @@ struct Search<'a> {
     /// By variable: its two chains, in the order that its first literal stands for.
     pairs: Vec<[u32; 2]>,
     /// The literal that each pair of chains had last. It is tried first, since the order was built around it.
-    literals: QuickMap<[u32; 2], Literal>,
+    literals: FastHashMap<[u32; 2], Literal>,
     /// For each literal of the trail whose edges are in the graph: the number of added edges before them.
     applied: Vec<usize>,
     /// The cycles that were met, by the clause that each of them gave.
-    cycles: QuickMap<ClauseId, LabeledCycle>,
+    cycles: FastHashMap<ClauseId, LabeledCycle>,
     cycle_bytes: u64,
 }
 
-impl<'a> Search<'a> {
+impl<'a> OrderSearch<'a> {
     fn new(problem: &'a Polygraph<'a>, dag: OrderedDag) -> Self {
         Self {
             problem,
@@ -220,9 +234,9 @@ impl<'a> Search<'a> {
             clauses: Clauses::default(),
             replay: Replay::new(problem),
             pairs: Vec::new(),
-            literals: QuickMap::default(),
+            literals: FastHashMap::default(),
             applied: Vec::new(),
-            cycles: QuickMap::default(),
+            cycles: FastHashMap::default(),
             cycle_bytes: 0,
         }
     }
@@ -235,6 +249,7 @@ impl<'a> Search<'a> {
                     let cycles = premises.iter().filter_map(|id| self.cycles.get(id));
                     return OrderResult::Refuted(self.problem.refutation(cycles, &self.pairs));
                 };
+
                 // The order stays as it is, so the choices that are undone cost nothing unless they overlap again.
                 let kept = self.clauses.trail.len() - 1;
                 self.dag.truncate(self.applied[kept]);
@@ -245,34 +260,39 @@ impl<'a> Search<'a> {
             } else if let Some(overlap) = self.replay.next_overlap(&mut self.dag) {
                 self.decide(overlap);
             } else {
-                self.spend(budget);
+                self.charge_budget(budget);
                 let is_transaction = |state: &u32| self.problem.states.node(*state).is_some();
                 return OrderResult::Found(self.dag.order().iter().copied().filter(is_transaction).collect());
             }
-            self.spend(budget);
+
+            self.charge_budget(budget);
             if let Some(limit) = budget.reached(self.clauses.bytes + self.cycle_bytes) {
                 return OrderResult::Undecided(limit);
             }
         }
     }
 
-    fn spend(&mut self, budget: &mut Budget) {
+    fn charge_budget(&mut self, budget: &mut Budget) {
         budget.spend(std::mem::take(&mut self.dag.steps) + std::mem::take(&mut self.clauses.steps));
     }
 
     /// Adds the edges of all new literals, and of those that follow from them. Returns a clause that is false, if any.
     fn propagate(&mut self) -> Option<ClauseId> {
         while let Some(&literal) = self.clauses.trail.get(self.applied.len()) {
-            self.applied.push(self.dag.added());
+            self.applied.push(self.dag.added_edge_count());
             if let Some(conflict) = self.clauses.propagate(literal) {
                 return Some(conflict);
             }
+
             let mut pair = self.pairs[literal as usize / 2];
             pair.rotate_left(literal as usize % 2);
             for (sources, target) in self.problem.edges(pair) {
                 if let Err(cycle) = self.dag.add(&sources, target, literal) {
+                    // At least one of the choices on the cycle must be reversed.
                     let labels = cycle.iter().map(|(_, label)| *label).filter(|label| *label != FIXED);
-                    let conflict = self.clauses.conflict(labels.map(|label| label ^ 1).collect());
+                    let conflict = self
+                        .clauses
+                        .add_conflict_clause(labels.map(|label| label ^ 1).collect());
                     self.cycle_bytes += size_of_val(&cycle[..]) as u64;
                     self.cycles.insert(conflict, cycle);
                     return Some(conflict);
@@ -292,9 +312,10 @@ impl<'a> Search<'a> {
             };
             self.problem.edges(pair).map(of_group).into_iter().max()
         };
+
         let literal = *self.literals.entry(pair).or_insert_with(|| {
             self.pairs.push(pair);
-            self.clauses.variable() + u32::from(distance([pair[1], pair[0]]) < distance(pair))
+            self.clauses.add_variable() + u32::from(distance([pair[1], pair[0]]) < distance(pair))
         });
         self.clauses.decide(literal);
     }
@@ -333,12 +354,13 @@ impl<'a> Replay<'a> {
 
     /// Goes back to where the order has changed, and runs on to the first two chains that overlap.
     fn next_overlap(&mut self, dag: &mut OrderedDag) -> Option<[u32; 2]> {
-        let unchanged = dag.take_first_change();
+        let unchanged = dag.take_unchanged_prefix_len();
         while self.done.len() > unchanged
             && let Some(state) = self.done.pop()
         {
             self.undo(state);
         }
+
         while let Some(&state) = dag.order().get(self.done.len()) {
             dag.steps += 1;
             if let Some(versions) = self.run(state) {
@@ -359,6 +381,7 @@ impl<'a> Replay<'a> {
         let node = states.node(state)?;
         let begins = state == states.begin(node);
         let commits = state == states.commit(node);
+
         let overlap = accesses.versions(node).find_map(|(version, key)| {
             let current = self.current[key as usize];
             let is_blind = chains.chain_of[version as usize] == version;
@@ -369,6 +392,7 @@ impl<'a> Replay<'a> {
         if overlap.is_some() {
             return overlap;
         }
+
         for &version in if begins { chains.reads.get(node) } else { &[] } {
             self.unread[version as usize] -= 1;
         }
@@ -390,6 +414,7 @@ impl<'a> Replay<'a> {
         let Some(node) = states.node(state) else { return };
         let begins = state == states.begin(node);
         let commits = state == states.commit(node);
+
         for &version in if begins { chains.reads.get(node) } else { &[] } {
             self.unread[version as usize] += 1;
         }

@@ -11,12 +11,12 @@ use itertools::Itertools;
 
 use super::super::accesses::INITIAL;
 use super::super::groups::Groups;
-use super::{Ranks, Visibility, VisibleWrite, Visitor};
+use super::{TopologicalRanks, Visibility, VisibleWrite, Visitor};
 
 /// Visits enough visible writes to close every cycle that all of them together would close.
 pub(super) fn visible_writes(
     visibility: &Visibility<'_>,
-    ranks: &Ranks,
+    ranks: &TopologicalRanks,
     visit: &mut Visitor<'_>,
 ) -> ControlFlow<VisibleWrite> {
     let accesses = visibility.accesses;
@@ -53,7 +53,7 @@ pub(super) fn visible_writes(
 }
 
 /// A read for which the visible writers with a rank above `floor` are sought.
-struct Query {
+struct VisibilityQuery {
     reader: u32,
     key: u32,
     source: u32,
@@ -74,9 +74,9 @@ struct ColumnRun {
 /// after the last query about its writers, so whoever sees a later writer in it has seen the one in question.
 struct ClockPass<'a> {
     visibility: &'a Visibility<'a>,
-    ranks: &'a Ranks,
+    ranks: &'a TopologicalRanks,
     /// In the order of their readers.
-    queries: Vec<Query>,
+    queries: Vec<VisibilityQuery>,
     /// By node: its column, if a query concerns it.
     columns: Vec<Option<u32>>,
     column_count: usize,
@@ -91,7 +91,7 @@ impl<'a> ClockPass<'a> {
     /// of its query.
     fn new(
         visibility: &'a Visibility<'a>,
-        ranks: &'a Ranks,
+        ranks: &'a TopologicalRanks,
         writers: &Groups<u32>,
         floor_of: impl Fn(u32) -> Option<u32>,
     ) -> Self {
@@ -107,7 +107,7 @@ impl<'a> ClockPass<'a> {
                 let first = writers.get(key).partition_point(|writer| *writer <= floor);
                 if writers.get(key).get(first).is_some_and(|writer| *writer < rank) {
                     last_readers[writers.offset(key) + first] = rank;
-                    queries.push(Query {
+                    queries.push(VisibilityQuery {
                         reader,
                         key,
                         source,
@@ -171,7 +171,7 @@ impl<'a> ClockPass<'a> {
         for first in (0..self.column_count).step_by(width_max) {
             let columns = first..self.column_count.min(first + width_max);
             self.run_columns(
-                Clocks {
+                VectorClocks {
                     entries: &mut entries,
                     columns,
                 },
@@ -182,7 +182,7 @@ impl<'a> ClockPass<'a> {
     }
 
     /// Computes a clock for each transaction, and for each version of a list, since its readers see all its writers.
-    fn run_columns(&self, mut clocks: Clocks<'_>, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
+    fn run_columns(&self, mut clocks: VectorClocks<'_>, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
         let Visibility {
             accesses,
             previous_writers,
@@ -201,8 +201,8 @@ impl<'a> ClockPass<'a> {
             let sources = accesses.reads(node).iter().copied().filter_map(row_shown_by);
             clocks.join(node, sources.chain(session_before[node as usize]));
             for query in queries.peeking_take_while(|query| query.reader == node) {
-                self.answer(query, &clocks, &mut candidates);
-                let Query {
+                self.answer_query(query, &clocks, &mut candidates);
+                let VisibilityQuery {
                     reader, key, source, ..
                 } = *query;
                 for &(rank, _) in &candidates {
@@ -230,7 +230,7 @@ impl<'a> ClockPass<'a> {
 
     /// Collects the rank and the column of each writer that a query asks for. It leaves out those that the source or
     /// another of them has seen, since their edges follow from the rest.
-    fn answer(&self, query: &Query, clocks: &Clocks<'_>, writers: &mut Vec<(u32, u32)>) {
+    fn answer_query(&self, query: &VisibilityQuery, clocks: &VectorClocks<'_>, writers: &mut Vec<(u32, u32)>) {
         writers.clear();
         let runs = self.runs.get(query.key);
         let index = |column: usize| runs.partition_point(|run| (run.column as usize) < column);
@@ -262,7 +262,11 @@ impl<'a> ClockPass<'a> {
 }
 
 /// Gives a column to each transaction that is needed until a later rank. Returns the columns and their number.
-fn assign_columns(visibility: &Visibility<'_>, ranks: &Ranks, needed_until: &[u32]) -> (Vec<Option<u32>>, usize) {
+fn assign_columns(
+    visibility: &Visibility<'_>,
+    ranks: &TopologicalRanks,
+    needed_until: &[u32],
+) -> (Vec<Option<u32>>, usize) {
     let mut columns = vec![None; ranks.order.len()];
     // By column: its last writer, and the rank until which any of its writers is needed.
     let mut tenants: Vec<(u32, u32)> = Vec::new();
@@ -289,12 +293,12 @@ fn assign_columns(visibility: &Visibility<'_>, ranks: &Ranks, needed_until: &[u3
 }
 
 /// Some columns of all vector clocks.
-struct Clocks<'a> {
+struct VectorClocks<'a> {
     entries: &'a mut [u32],
     columns: Range<usize>,
 }
 
-impl Clocks<'_> {
+impl VectorClocks<'_> {
     fn row(&self, row: u32) -> Range<usize> {
         row as usize * self.columns.len()..(row as usize + 1) * self.columns.len()
     }

@@ -10,6 +10,11 @@
 //! other visible writer of the key comes before `w`. The model holds exactly if these edges and the dependencies have no
 //! cycle (Biswas and Enea, "On the complexity of checking transactional consistency", OOPSLA 2019). A read of a list, or
 //! of a register's initial value, is enough to show whether it missed a visible write.
+//!
+//! ```text
+//! T1: write x = 1, write y = 1
+//! T2: read x = 1, read y = nil      T1 is visible to T2, which missed its write of y: not read atomic
+//! ```
 
 mod causal;
 
@@ -21,11 +26,11 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Operation};
 
 use super::accesses::{Accesses, INITIAL};
-use super::cycles::{Cycle, Step, merged};
-use super::graph::{Builder, Graph, NO_KEY, View, components, kind, topological_by};
+use super::cycles::{Cycle, Step, merge_session_edges};
+use super::graph::{Graph, GraphBuilder, GraphView, NO_KEY, components, kind, topological_order_by};
 use super::nodes::Nodes;
 use crate::consistency::ConsistencyModel;
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 
 /// The kind of an edge from a visible writer to the writer of the version that was read instead.
 pub(super) const OVERWRITTEN: u16 = kind::WW | kind::BY_SNAPSHOT;
@@ -94,18 +99,18 @@ impl<'a> Visibility<'a> {
     }
 
     /// Checks the model, given the ww and wr dependencies in `builder`.
-    pub(super) fn check(&self, mut builder: Builder) -> Option<VisibilityViolation> {
+    pub(super) fn check(&self, mut builder: GraphBuilder) -> Option<VisibilityViolation> {
         for (node, before) in (0..).zip(&self.session_before) {
-            builder.edge(before.unwrap_or(node), node, kind::PROCESS, NO_KEY);
+            builder.add_edge(before.unwrap_or(node), node, kind::PROCESS, NO_KEY);
         }
-        let view = View {
+        let view = GraphView {
             kinds: kind::WW | kind::WR | kind::BY_LATER_READ | kind::PROCESS | kind::BY_SNAPSHOT,
             is_split: false,
         };
         let estimates = self.nodes.estimate_order(self.operations, self.accesses);
         let mut overwrites = Vec::new();
-        if let Some(order) = topological_by(&builder.build(), view, |node| estimates[node as usize]) {
-            let ranks = Ranks::new(order);
+        if let Some(order) = topological_order_by(&builder.build(), view, |node| estimates[node as usize]) {
+            let ranks = TopologicalRanks::new(order);
             overwrites = match self.cycle_closing_writes(&ranks) {
                 ControlFlow::Continue(overwrites) => overwrites,
                 ControlFlow::Break(missed) => return Some(self.missed_write(missed)),
@@ -115,13 +120,13 @@ impl<'a> Visibility<'a> {
             }
         }
         for one in &overwrites {
-            builder.edge(one.writer, one.source, OVERWRITTEN, one.key);
+            builder.add_edge(one.writer, one.source, OVERWRITTEN, one.key);
         }
         let graph = builder.build();
         let (_, members) = components(&graph, view).members().into_iter().next()?;
         let cycles = members.iter().take(CYCLE_STARTS);
         let steps = cycles
-            .map(|start| merged(shortest_cycle(&graph, view, *start)))
+            .map(|start| merge_session_edges(shortest_cycle(&graph, view, *start)))
             .min_by_key(Vec::len)?;
         let shown_by = |step: &Step| {
             let is_same = |one: &&VisibleWrite| (one.writer, one.source, one.key) == (step.from, step.to, step.key);
@@ -135,13 +140,13 @@ impl<'a> Visibility<'a> {
         Some(VisibilityViolation {
             reasons: missed.iter().map(|one| self.path(one.writer, one.reader)).collect(),
             missed: missed.first().copied(),
-            cycle: named(steps),
+            cycle: classify_cycle(steps),
         })
     }
 
     /// Returns enough visible writes to close every cycle that all of them together would close. Breaks with a write
     /// that was certainly missed.
-    fn cycle_closing_writes(&self, ranks: &Ranks) -> ControlFlow<VisibleWrite, Vec<VisibleWrite>> {
+    fn cycle_closing_writes(&self, ranks: &TopologicalRanks) -> ControlFlow<VisibleWrite, Vec<VisibleWrite>> {
         let mut overwrites = Vec::new();
         let mut add = |one: VisibleWrite| {
             // The order respects the ww dependencies, so for lists it is the version order.
@@ -157,20 +162,20 @@ impl<'a> Visibility<'a> {
         if self.model == ConsistencyModel::Causal {
             causal::visible_writes(self, ranks, &mut add)?;
         } else {
-            self.writes_of_sources(&mut add)?;
-            self.writes_of_sessions(&mut add)?;
+            self.visit_source_writes(&mut add)?;
+            self.visit_session_writes(&mut add)?;
         }
         ControlFlow::Continue(overwrites)
     }
 
     /// Visits, for each read, the writes of its key by the transactions that the reader has read from.
-    fn writes_of_sources(&self, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
+    fn visit_source_writes(&self, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
         let accesses = self.accesses;
         let mut last_reader = vec![u32::MAX; accesses.nodes().len()];
         // A single read cannot be fractured.
         for reader in accesses.nodes().filter(|reader| accesses.reads(*reader).len() > 1) {
             let reads = accesses.reads(reader);
-            for writer in reads.iter().flat_map(|read| self.writers_shown_by(*read)) {
+            for writer in reads.iter().flat_map(|read| self.writers_observed_by(*read)) {
                 if std::mem::replace(&mut last_reader[writer as usize], reader) == reader {
                     continue;
                 }
@@ -186,7 +191,7 @@ impl<'a> Visibility<'a> {
                 // writes every key (Møldrup and Pavlogiannis, AWDIT, PLDI 2025).
                 let writes = accesses.writes(writer);
                 if writes.len() < reads.len() {
-                    let read = |key: &u32| Some((*key, accesses.source(*key, reader)?));
+                    let read = |key: &u32| Some((*key, accesses.writer_read_by(*key, reader)?));
                     writes.iter().filter_map(read).try_for_each(&mut visit)?;
                 } else {
                     let is_written = |(key, _): &(u32, u32)| writes.binary_search(key).is_ok();
@@ -198,7 +203,7 @@ impl<'a> Visibility<'a> {
     }
 
     /// Visits, for each read, the last write of its key in the reader's session. Earlier ones precede that one anyway.
-    fn writes_of_sessions(&self, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
+    fn visit_session_writes(&self, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
         if self.model == ConsistencyModel::ReadAtomic {
             return ControlFlow::Continue(());
         }
@@ -225,7 +230,7 @@ impl<'a> Visibility<'a> {
     }
 
     /// Returns the transactions that a read shows, the last writer first.
-    fn writers_shown_by(&self, (key, source): (u32, u32)) -> impl Iterator<Item = u32> {
+    fn writers_observed_by(&self, (key, source): (u32, u32)) -> impl Iterator<Item = u32> {
         let written = |writer: u32| (writer != INITIAL).then_some(writer);
         iter::successors(written(source), move |writer| {
             written(self.previous_writers?[self.accesses.version(key, *writer)? as usize])
@@ -250,7 +255,7 @@ impl<'a> Visibility<'a> {
             key: missed.key,
         });
         VisibilityViolation {
-            cycle: named(steps),
+            cycle: classify_cycle(steps),
             reasons: Vec::new(),
             missed: Some(missed),
         }
@@ -259,11 +264,11 @@ impl<'a> Visibility<'a> {
     /// Returns a short chain of reads and session order that makes `from` visible to `to`.
     fn path(&self, from: u32, to: u32) -> Vec<Step> {
         let step = |from, to, kind, key| Step { from, to, kind, key };
-        let mut onward: QuickMap<u32, Step> = QuickMap::default();
+        let mut onward: FastHashMap<u32, Step> = FastHashMap::default();
         let mut queue = VecDeque::from([to]);
         while let Some(node) = queue.pop_front().filter(|_| !onward.contains_key(&from)) {
             let reads = self.accesses.reads(node).iter().flat_map(|&(key, source)| {
-                let writers = self.writers_shown_by((key, source));
+                let writers = self.writers_observed_by((key, source));
                 writers.map(move |writer| step(writer, node, kind::WR, key))
             });
             // A session leads to `from` in one step, however many transactions lie between.
@@ -290,12 +295,12 @@ impl<'a> Visibility<'a> {
 type Visitor<'v> = dyn FnMut(VisibleWrite) -> ControlFlow<VisibleWrite> + 'v;
 
 /// An order of all transactions that respects sessions and dependencies.
-struct Ranks {
+struct TopologicalRanks {
     order: Vec<u32>,
     ranks: Vec<u32>,
 }
 
-impl Ranks {
+impl TopologicalRanks {
     fn new(order: Vec<u32>) -> Self {
         let mut ranks = vec![0; order.len()];
         for (rank, node) in (1..).zip(&order) {
@@ -315,7 +320,7 @@ impl Ranks {
 }
 
 /// Names a cycle. An [`OVERWRITTEN`] edge stands for a read that missed a write.
-fn named(steps: Vec<Step>) -> Cycle {
+fn classify_cycle(steps: Vec<Step>) -> Cycle {
     let has = |wanted: u16| steps.iter().any(|step| step.kind & wanted != 0);
     let class = match (has(kind::RW | kind::BY_SNAPSHOT), has(kind::WR), has(kind::PROCESS)) {
         (true, _, false) => AnomalyClass::GSingle,
@@ -327,8 +332,8 @@ fn named(steps: Vec<Step>) -> Cycle {
 }
 
 /// Returns a shortest cycle through `start`.
-fn shortest_cycle(graph: &Graph, view: View, start: u32) -> Vec<Step> {
-    let mut parents: QuickMap<u32, Step> = QuickMap::default();
+fn shortest_cycle(graph: &Graph, view: GraphView, start: u32) -> Vec<Step> {
+    let mut parents: FastHashMap<u32, Step> = FastHashMap::default();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front().filter(|_| !parents.contains_key(&start)) {
         for edge in graph.edges(node).iter().filter(|edge| view.has(edge.kind)) {

@@ -2,9 +2,9 @@
 
 /// The greatest number before each moment.
 #[derive(Debug, Default)]
-pub struct Greatest(Vec<(u64, u64)>);
+pub struct PrefixMax(Vec<(u64, u64)>);
 
-impl Greatest {
+impl PrefixMax {
     /// Indexes pairs of a moment and a number.
     pub fn new(mut pairs: Vec<(u64, u64)>) -> Self {
         pairs.sort_unstable();
@@ -21,9 +21,9 @@ impl Greatest {
 }
 
 /// The least number after each moment.
-pub struct Least(Vec<(u64, u64)>);
+pub struct SuffixMin(Vec<(u64, u64)>);
 
-impl Least {
+impl SuffixMin {
     /// Indexes pairs of a moment and a number.
     pub fn new(mut pairs: Vec<(u64, u64)>) -> Self {
         pairs.sort_unstable();

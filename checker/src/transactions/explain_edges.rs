@@ -6,11 +6,11 @@
 use tribunal_history::text::plural;
 use tribunal_history::{Ending, Operation, Value};
 
-use super::direct::{describe, shown};
+use super::direct_anomalies::{describe, format_value};
 use super::graph::kind;
-use super::nodes::ended;
+use super::nodes::completion_position;
 use super::parse::{Kind, Read, Step, Transactions};
-use crate::explain::if_any;
+use crate::explain::phrase_if_nonzero;
 
 /// The source of the explanations.
 pub(super) struct EdgeExplainer<'a, 'p> {
@@ -19,14 +19,14 @@ pub(super) struct EdgeExplainer<'a, 'p> {
 }
 
 /// An explanation, and another transaction that it rests on, if there is one.
-pub(super) struct Reason {
+pub(super) struct EdgeExplanation {
     /// The explanation for people.
     pub words: String,
     /// Index of another transaction among the operations.
     pub shown_by: Option<u32>,
 }
 
-impl Reason {
+impl EdgeExplanation {
     fn new(words: String) -> Self {
         Self { words, shown_by: None }
     }
@@ -41,7 +41,7 @@ impl<'a> EdgeExplainer<'a, '_> {
     }
 
     /// Returns a value that `writer` wrote to a key and that `reader` did not read, with what it read instead.
-    pub(super) fn missed(&self, reader: u32, writer: u32, key: u32) -> Option<(Read<'a>, &'a Value)> {
+    pub(super) fn missed_value(&self, reader: u32, writer: u32, key: u32) -> Option<(Read<'a>, &'a Value)> {
         let read = self.reads(reader, key).next()?;
         let missed = self.writes(writer, key).filter(|value| !read.elements.contains(value));
         Some((read, missed.last()?))
@@ -63,7 +63,7 @@ impl<'a> EdgeExplainer<'a, '_> {
     }
 
     /// Like [`first_read`](Self::first_read), for a register.
-    fn reads_outside(&self, index: u32, key: u32) -> Option<&'a Value> {
+    fn external_register_read(&self, index: u32, key: u32) -> Option<&'a Value> {
         self.first_read(index, key).map(Read::value)
     }
 
@@ -74,18 +74,18 @@ impl<'a> EdgeExplainer<'a, '_> {
     }
 
     /// Explains why `from`, called `a`, comes before `to`, called `b`.
-    pub(super) fn reason(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    pub(super) fn reason(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let earlier = self.operation(from);
         let later = self.operation(to);
         if of & kind::PROCESS != 0 {
-            let holds = earlier.process == later.process && ended(earlier) < later.invoked.0;
-            return holds.then(|| Reason::new(format!("client {} ran {a} before {b}", earlier.process)));
+            let holds = earlier.process == later.process && completion_position(earlier) < later.invoked.0;
+            return holds.then(|| EdgeExplanation::new(format!("client {} ran {a} before {b}", earlier.process)));
         }
         if of & kind::TIME != 0 {
             let end = earlier.completed_ns?;
             let begin = later.invoked_ns;
-            return (ended(earlier) < later.invoked.0).then(|| {
-                Reason::new(format!(
+            return (completion_position(earlier) < later.invoked.0).then(|| {
+                EdgeExplanation::new(format!(
                     "{a} completed at {}, before {b} started at {}",
                     crate::explain::seconds(end),
                     crate::explain::seconds(begin)
@@ -94,13 +94,13 @@ impl<'a> EdgeExplainer<'a, '_> {
         }
         let name = self.parsed.keys.get(key as usize)?;
         if of & kind::FIRST_WINS != 0 {
-            return self.first_wins(from, to, key, [a, b]);
+            return self.explain_first_committer_wins(from, to, key, [a, b]);
         }
         if of & kind::BY_PROCESS != 0 {
-            return self.in_session(from, to, of, key, [a, b]);
+            return self.explain_by_session(from, to, of, key, [a, b]);
         }
         match (self.parsed.kind, of & !(kind::BY_TIME | kind::BY_LATER_READ)) {
-            (Kind::Lists, kind::WW) => self.list_overwrites(from, to, key, [a, b]),
+            (Kind::Lists, kind::WW) => self.explain_list_ww(from, to, key, [a, b]),
             (Kind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
                 let is_written = |element: &&Value| self.writes(from, key).any(|value| value == *element);
                 let last = read.elements.iter().rfind(is_written)?;
@@ -108,37 +108,43 @@ impl<'a> EdgeExplainer<'a, '_> {
                     true => "which ends with",
                     false => "with",
                 };
-                Some(Reason::new(format!(
+                Some(EdgeExplanation::new(format!(
                     "{b} read {name} as {read}, {has} the {last} that {a} appended"
                 )))
             }),
             (Kind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
                 let missed = self.writes(to, key).find(|value| !read.elements.contains(value))?;
-                Some(Reason::new(format!(
+                Some(EdgeExplanation::new(format!(
                     "{a} read {name} as {read}, without the {missed} that {b} appended"
                 )))
             }),
             (Kind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
                 let value = self.writes(from, key).find(|value| *value == read.value())?;
-                Some(Reason::new(format!(
+                Some(EdgeExplanation::new(format!(
                     "{b} read {name} as {}, which {a} wrote",
-                    shown(value)
+                    format_value(value)
                 )))
             }),
-            (Kind::Registers, kind::RW) => self.register_missed(from, to, key, [a, b]),
-            (Kind::Registers, kind::WW) => self.register_overwrites(from, to, key, [a, b]),
+            (Kind::Registers, kind::RW) => self.explain_register_rw(from, to, key, [a, b]),
+            (Kind::Registers, kind::WW) => self.explain_register_ww(from, to, key, [a, b]),
             _ => None,
         }
     }
 
     /// Explains an edge by a reader to which `a` was visible over `distance` dependencies, and which read a key from `b`.
-    pub(super) fn visible(&self, reader: u32, key: u32, distance: usize, [a, b]: [&str; 2]) -> Option<Reason> {
+    pub(super) fn explain_by_visibility(
+        &self,
+        reader: u32,
+        key: u32,
+        distance: usize,
+        [a, b]: [&str; 2],
+    ) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
         let read = self.first_read(reader, key)?;
-        let through = if_any(distance - 1, |n| {
+        let through = phrase_if_nonzero(distance - 1, |n| {
             format!(" through {n}", n = plural(n, "other transaction"))
         });
-        Some(Reason::new(format!(
+        Some(EdgeExplanation::new(format!(
             "{} read {name} as {read} from {b}, although it had seen {a}{through}, which also wrote {name}",
             describe(self.parsed, reader)
         )))
@@ -146,7 +152,7 @@ impl<'a> EdgeExplainer<'a, '_> {
 
     /// Explains a ww edge: a read shows an element of one transaction before one of the other, or the longest read
     /// lacks the other.
-    fn list_overwrites(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    fn explain_list_ww(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
         let indexes = 0..self.parsed.operations.len() as u32;
         let reads = indexes.flat_map(|index| self.reads(index, key).map(move |read| (index, read.elements)));
@@ -161,13 +167,13 @@ impl<'a> EdgeExplainer<'a, '_> {
             let Some(before) = before else { continue };
             let after = (before + 1..read.len()).find(|at| self.writes(to, key).any(|value| *value == read[*at]));
             if let Some(after) = after {
-                let cut = shown(&Value::List(read[..=after].to_vec()));
+                let cut = format_value(&Value::List(read[..=after].to_vec()));
                 let more = if after + 1 < read.len() {
                     " (and further elements)"
                 } else {
                     ""
                 };
-                return Some(Reason {
+                return Some(EdgeExplanation {
                     words: format!(
                         "{a} appended {} to {name} before {b} appended {}, as shown by a read of {cut}{more}",
                         read[before], read[after]
@@ -181,18 +187,18 @@ impl<'a> EdgeExplainer<'a, '_> {
             .iter()
             .rfind(|element| self.writes(from, key).any(|value| value == *element))?;
         let missing = self.writes(to, key).find(|value| !longest.contains(value))?;
-        Some(Reason {
+        Some(EdgeExplanation {
             words: format!(
                 "the longest read of {name}, {}, includes the {shown_of_a} from {a} but not the {missing} from {b}, \
                  so {missing} was lost or appended later",
-                shown(&Value::List(longest.to_vec()))
+                format_value(&Value::List(longest.to_vec()))
             ),
             shown_by: Some(index),
         })
     }
 
     /// Explains the order of two transactions that wrote a key, where one missed another write of the other.
-    fn first_wins(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    fn explain_first_committer_wins(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
         self.writes(from, key).next()?;
         self.writes(to, key).next()?;
@@ -204,23 +210,27 @@ impl<'a> EdgeExplainer<'a, '_> {
             })?;
             Some((self.parsed.keys[read_key as usize], read, missed))
         })?;
-        Some(Reason::new(format!(
+        Some(EdgeExplanation::new(format!(
             "{a} read {read_name} as {read}, without the {missed} from {b}, and both wrote {name}, so the later \
              one must have seen the earlier one"
         )))
     }
 
     /// Explains an edge by a client that saw one value first and then read the other.
-    fn in_session(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    fn explain_by_session(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
         // The writer of the earlier value: the source itself, or the transaction that it read from.
         let earlier = match of & kind::RW {
             0 => from,
-            _ => self.parsed.writer(key, self.reads_outside(from, key)?)?.operation,
+            _ => {
+                self.parsed
+                    .writer(key, self.external_register_read(from, key)?)?
+                    .operation
+            }
         };
         // Returns the value that a transaction read from another one.
         let seen = |index: u32, writer: u32| {
-            let value = self.reads_outside(index, key)?;
+            let value = self.external_register_read(index, key)?;
             let is_of = self.parsed.writer(key, value)?.operation == writer;
             is_of.then_some(value)
         };
@@ -236,18 +246,22 @@ impl<'a> EdgeExplainer<'a, '_> {
             let client = self.operation(first).process;
             indexes().find_map(|index| {
                 let operation = self.operation(index);
-                let is_later = operation.process == client && ended(self.operation(first)) < operation.invoked.0;
+                let is_later =
+                    operation.process == client && completion_position(self.operation(first)) < operation.invoked.0;
                 is_later.then(|| Some((index, knew, old, seen(index, to)?)))?
             })
         })?;
         let client = self.operation(second).process;
-        let old = shown(old);
-        let new = shown(new);
+        let old = format_value(old);
+        let new = format_value(new);
         let missed = match of & kind::RW {
             0 => String::new(),
-            _ => format!("{a} read {name} as {}, and ", shown(self.reads_outside(from, key)?)),
+            _ => format!(
+                "{a} read {name} as {}, and ",
+                format_value(self.external_register_read(from, key)?)
+            ),
         };
-        Some(Reason {
+        Some(EdgeExplanation {
             words: format!(
                 "{missed}{b} wrote {new} to {name} after {old}, because client {client} {knew} {old} and then \
                  read {new}"
@@ -256,24 +270,24 @@ impl<'a> EdgeExplainer<'a, '_> {
         })
     }
 
-    fn register_missed(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    fn explain_register_rw(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
-        let read = self.reads_outside(from, key)?;
+        let read = self.external_register_read(from, key)?;
         let written = self.writes(to, key).last()?;
         if read.is_null() {
-            return Some(Reason::new(format!(
+            return Some(EdgeExplanation::new(format!(
                 "{a} read {name} as nil, before {b} wrote {written}"
             )));
         }
-        let value = shown(read);
-        if self.reads_outside(to, key) == Some(read) {
-            return Some(Reason::new(format!(
+        let value = format_value(read);
+        if self.external_register_read(to, key) == Some(read) {
+            return Some(EdgeExplanation::new(format!(
                 "{a} read {name} as {value}, which {b} also read and then overwrote with {written}"
             )));
         }
         let writer = self.parsed.writer(key, read)?.operation;
         let end = self.operation(writer).completed_ns?;
-        (ended(self.operation(writer)) < self.operation(to).invoked.0).then(|| Reason {
+        (completion_position(self.operation(writer)) < self.operation(to).invoked.0).then(|| EdgeExplanation {
             words: format!(
                 "{a} read {name} as {value}, which {b} overwrote with {written} (the write of {value} completed \
                  at {}, before {b} started)",
@@ -283,17 +297,17 @@ impl<'a> EdgeExplainer<'a, '_> {
         })
     }
 
-    fn register_overwrites(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<Reason> {
+    fn explain_register_ww(&self, from: u32, to: u32, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
         let name = self.parsed.keys[key as usize];
-        let over = ended(self.operation(from));
+        let over = completion_position(self.operation(from));
         let old = self.writes(from, key).last()?;
         let reader = (0..self.parsed.operations.len() as u32).find(|index| {
-            let read = self.reads_outside(*index, key);
+            let read = self.external_register_read(*index, key);
             let is_of_b = read.is_some_and(|read| self.writes(to, key).any(|value| value == read));
             is_of_b && over < self.operation(*index).invoked.0
         })?;
-        let new = self.reads_outside(reader, key)?;
-        Some(Reason {
+        let new = self.external_register_read(reader, key)?;
+        Some(EdgeExplanation {
             words: format!(
                 "{a} wrote {old} to {name}, and {b} overwrote it with {new} ({new} was read after {a} had \
                  completed)"

@@ -8,7 +8,7 @@ use super::parse::{Kind, Step};
 use super::recording::Recording;
 use super::{LIST_APPEND, RW_REGISTER, check_recording};
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 use crate::spec::{MultiRegister, Recorded as _};
 use crate::verdict::{CheckError, HistoryVerdict, Options};
 
@@ -30,7 +30,7 @@ pub struct LongHistory {
     recording: Recording,
     /// The operations, without their inputs and outputs.
     operations: Vec<Operation>,
-    open: QuickMap<ProcessId, usize>,
+    open: FastHashMap<ProcessId, usize>,
     previous: Option<Seq>,
 }
 
@@ -55,7 +55,7 @@ impl LongHistory {
             model,
             recording: Recording::new(kind),
             operations: Vec::new(),
-            open: QuickMap::default(),
+            open: FastHashMap::default(),
             previous: None,
         })
     }

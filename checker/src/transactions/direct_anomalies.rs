@@ -8,7 +8,7 @@ use tribunal_history::{AnomalyClass, Operation, Value};
 
 use super::parse::{Kind, Transactions};
 use crate::consistency::Consistency;
-use crate::explain::{client, if_any, seconds};
+use crate::explain::{client, phrase_if_nonzero, seconds};
 
 /// An anomaly without a cycle.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl<'p> DirectAnomalies<'p> {
 
     /// Adds a read that contradicts the order of a transaction's own steps: it misses an earlier write of the same
     /// transaction, or shows a later one. Read committed allows two reads to differ, but not this (Adya 1999).
-    pub(super) fn own_write(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
+    pub(super) fn add_own_write_anomaly(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
         self.push(
             (AnomalyClass::Internal, Consistency::ReadCommitted),
             key,
@@ -83,10 +83,10 @@ impl<'p> DirectAnomalies<'p> {
         );
     }
 
-    /// Like [`Self::own_write`], for a read by that same transaction. The sentence goes on as in [`Self::read`].
-    pub(super) fn own_read(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> String) {
+    /// Like [`Self::add_own_write_anomaly`], for a read by that same transaction. The sentence goes on as in [`Self::read`].
+    pub(super) fn add_internal_read_anomaly(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> String) {
         let parsed = self.parsed;
-        self.own_write(key, &[reader], || describe_read(parsed, reader, key, &rest()));
+        self.add_own_write_anomaly(key, &[reader], || describe_read(parsed, reader, key, &rest()));
     }
 
     fn push(
@@ -117,19 +117,23 @@ impl<'p> DirectAnomalies<'p> {
     }
 
     /// Adds a lost update if several `operations` read the same `state` of a key and then changed it.
-    pub(super) fn updates(&mut self, key: u32, operations: &[u32], state: impl FnOnce() -> String) {
+    pub(super) fn add_lost_update(&mut self, key: u32, operations: &[u32], state: impl FnOnce() -> String) {
         let (parsed, &[one, other, ..]) = (self.parsed, operations) else {
             return;
         };
         self.add(AnomalyClass::LostUpdate, key, &[one, other], || {
-            let both = format!("{} and {} both", describe_first(parsed, one), describe(parsed, other));
+            let both = format!(
+                "{} and {} both",
+                describe_capitalized(parsed, one),
+                describe(parsed, other)
+            );
             let name = parsed.keys[key as usize];
             let state = state();
             let did = match parsed.kind {
                 Kind::Lists => "appended",
                 Kind::Registers => "wrote",
             };
-            let more = if_any(operations.len() - 2, |n| {
+            let more = phrase_if_nonzero(operations.len() - 2, |n| {
                 format!(" So did {n}.", n = plural(n, "other transaction"))
             });
             format!("{both} read {name} as {state} and then {did} to it, so neither saw the other's write.{more}")
@@ -140,7 +144,7 @@ impl<'p> DirectAnomalies<'p> {
 fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -> String {
     format!(
         "{} read {} {rest}.",
-        describe_first(parsed, reader),
+        describe_capitalized(parsed, reader),
         parsed.keys[key as usize]
     )
 }
@@ -148,19 +152,23 @@ fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -
 /// Describes a transaction for people.
 pub(super) fn describe(parsed: &Transactions<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
-    match number_in_file(operation) {
+    match transaction_number_label(operation) {
         Some(number) => format!("{number} by {}", client(operation)),
-        None => format!("the transaction by {} {}", client(operation), place(operation)),
+        None => format!(
+            "the transaction by {} {}",
+            client(operation),
+            describe_position(operation)
+        ),
     }
 }
 
 /// Returns `transaction 17`, if the history has such numbers in place of times.
-fn number_in_file(operation: &Operation) -> Option<String> {
+fn transaction_number_label(operation: &Operation) -> Option<String> {
     Some(seconds(operation.invoked_ns)).filter(|moment| moment.starts_with("transaction"))
 }
 
 /// Says when a transaction began or, if the history has no times, where its file has it.
-pub(super) fn place(operation: &Operation) -> String {
+pub(super) fn describe_position(operation: &Operation) -> String {
     let moment = seconds(operation.invoked_ns);
     match moment.split(' ').next() {
         Some("transaction") => format!("in {moment}"),
@@ -170,7 +178,7 @@ pub(super) fn place(operation: &Operation) -> String {
 }
 
 /// Like [`describe`], for the beginning of a sentence.
-pub(super) fn describe_first(parsed: &Transactions<'_>, operation: u32) -> String {
+pub(super) fn describe_capitalized(parsed: &Transactions<'_>, operation: u32) -> String {
     describe(parsed, operation).replacen('t', "T", 1)
 }
 
@@ -178,16 +186,16 @@ pub(super) fn describe_first(parsed: &Transactions<'_>, operation: u32) -> Strin
 pub(super) const ELEMENTS_MAX: usize = 8;
 
 /// Formats a value for people; of a long list, its end.
-pub(super) fn shown(value: &Value) -> String {
+pub(super) fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),
-        Value::List(list) => shown_list(list),
+        Value::List(list) => format_list(list),
         other => other.to_string(),
     }
 }
 
 /// Formats a list for people; of a long one, its end.
-pub(super) fn shown_list(list: &[Value]) -> String {
+pub(super) fn format_list(list: &[Value]) -> String {
     let first = list.len().saturating_sub(ELEMENTS_MAX);
     let before = if first > 0 { "… " } else { "" };
     format!("[{before}{}]", list[first..].iter().join(" "))

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_list_however_it_is_held() {
+    fn few_behaves_as_list_in_every_representation() {
         for list in [vec![], vec![1], vec![1, 2], vec![1, 2, 3, 4]] {
             let few = Few::from(list.clone());
             assert_eq!(*few, *list);

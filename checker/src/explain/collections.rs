@@ -3,7 +3,7 @@
 use tribunal_history::Value;
 
 use super::ErasedCase;
-use super::story::AnomalyPattern;
+use super::patterns::AnomalyPattern;
 use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Passage, Spec};
 
@@ -11,14 +11,14 @@ use crate::spec::{Class, Erased, Passage, Spec};
 pub fn classify(case: &ErasedCase<'_>) -> Option<AnomalyPattern> {
     let entries = || case.minimal.entries.iter().filter(|entry| entry.is_required());
     let phantom = entries().find_map(|entry| {
-        let seen = taken(&entry.op, entry.ret.as_ref());
-        seen.into_iter().find_map(|value| phantom(case, entry, value))
+        let seen = returned_values(&entry.op, entry.ret.as_ref());
+        seen.into_iter().find_map(|value| explain_phantom(case, entry, value))
     });
     phantom.or_else(|| entries().find_map(|entry| explain_duplicate(case, entry)))
 }
 
 /// Returns the value that an operation puts in.
-fn put(op: &Op, ret: Option<&Ret>) -> Option<Value> {
+fn inserted_value(op: &Op, ret: Option<&Ret>) -> Option<Value> {
     match (Erased::passage(op, ret), Erased::class(op, ret)) {
         (Some(Passage::In(value)), _) => Some(value),
         (None, Class::Grow(Value::Null)) => Erased::parts(op, ret).pop(),
@@ -27,7 +27,7 @@ fn put(op: &Op, ret: Option<&Ret>) -> Option<Value> {
 }
 
 /// Returns the values that an operation observed or took out.
-fn taken(op: &Op, ret: Option<&Ret>) -> Vec<Value> {
+fn returned_values(op: &Op, ret: Option<&Ret>) -> Vec<Value> {
     match (Erased::passage(op, ret), Erased::class(op, ret)) {
         (Some(Passage::Out(value)), _) => value.into_iter().collect(),
         (None, Class::Read(Some(_))) => Erased::parts(op, ret),
@@ -35,14 +35,14 @@ fn taken(op: &Op, ret: Option<&Ret>) -> Vec<Value> {
     }
 }
 
-fn phantom(case: &ErasedCase<'_>, observer: &Entry, value: Value) -> Option<AnomalyPattern> {
-    let puts = |entry: &Entry| put(&entry.op, entry.ret.as_ref()).as_ref() == Some(&value);
+fn explain_phantom(case: &ErasedCase<'_>, observer: &Entry, value: Value) -> Option<AnomalyPattern> {
+    let puts = |entry: &Entry| inserted_value(&entry.op, entry.ret.as_ref()).as_ref() == Some(&value);
     let mut makers = case.partition.entries.iter().filter(|entry| puts(entry));
     if makers.clone().any(|maker| Some(maker.call) < observer.end) {
         return None;
     }
     let later = makers.next().map(|maker| maker.id);
-    let failed = case.failure(observer, puts).map(|failure| failure.id);
+    let failed = case.find_failed_operation(observer, puts).map(|failure| failure.id);
     let observed = match observer.class() {
         Class::Read(Some(observed)) => observed,
         _ => value.clone(),

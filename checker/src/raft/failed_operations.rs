@@ -48,18 +48,20 @@ impl Invariant for FailedStaysOut {
         if self.effective.len() > OPERATIONS_MAX {
             self.effective.pop_first();
         }
-        self.failed.contains(&operation).then(|| broken(operation, index))
+        self.failed
+            .contains(&operation)
+            .then(|| failed_operation_violation(operation, index))
     }
 
     fn failed(&mut self, operation: u64, checked: &mut u64) -> Option<Broken> {
         *checked += 1;
         self.failed.insert(operation);
         let index = *self.effective.get(&operation)?;
-        Some(broken(operation, index))
+        Some(failed_operation_violation(operation, index))
     }
 }
 
-fn broken(operation: u64, index: LogIndex) -> Broken {
+fn failed_operation_violation(operation: u64, index: LogIndex) -> Broken {
     let sentence = format!(
         "Operation {operation} was committed as entry {index}, although its client was told that it had failed"
     );

@@ -15,7 +15,7 @@
 //!
 //! Keys are 128-bit fingerprints.
 
-use crate::linearizability::QuickMap;
+use crate::linearizability::FastHashMap;
 
 /// The classes that a failed configuration ran out of, each with the number that it had used. Sorted, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct MissingOperations(Vec<(u32, u32)>);
 
 impl MissingOperations {
     /// Records that `class` runs out in every configuration that has used at least `used` of its operations.
-    pub fn note(&mut self, class: u32, used: u32) {
+    pub fn record_exhausted(&mut self, class: u32, used: u32) {
         if used == 0 {
             return;
         }
@@ -34,10 +34,10 @@ impl MissingOperations {
     }
 
     /// Adds the reasons of a configuration that was reached by using one of each of `taken`, repeats counted.
-    pub fn note_after(&mut self, taken: &[u32], lack: &[(u32, u32)]) {
+    pub fn merge_from_child(&mut self, taken: &[u32], lack: &[(u32, u32)]) {
         for &(class, used) in lack {
             let on_the_way = taken.iter().filter(|&&other| other == class).count() as u32;
-            self.note(class, used.saturating_sub(on_the_way));
+            self.record_exhausted(class, used.saturating_sub(on_the_way));
         }
     }
 
@@ -52,14 +52,14 @@ type StoredFailure = Box<[(u32, u32)]>;
 
 /// All configurations that failed.
 #[derive(Debug, Default)]
-pub struct Failures {
-    by_key: QuickMap<u128, Vec<StoredFailure>>,
+pub struct FailureCache {
+    by_key: FastHashMap<u128, Vec<StoredFailure>>,
     /// Failures that lacked nothing: no indeterminate operation saves them.
     outright: foldhash::HashSet<u128>,
     bytes: u64,
 }
 
-impl Failures {
+impl FailureCache {
     /// Returns true if nothing has failed yet, so that no key is needed.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty() && self.outright.is_empty()
@@ -122,18 +122,18 @@ pub fn is_within(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
 mod tests {
     use super::*;
 
-    fn lack(pairs: &[(u32, u32)]) -> MissingOperations {
+    fn missing_operations(pairs: &[(u32, u32)]) -> MissingOperations {
         let mut lack = MissingOperations::default();
         for &(class, used) in pairs {
-            lack.note(class, used);
+            lack.record_exhausted(class, used);
         }
         lack
     }
 
     #[test]
-    fn a_failure_rules_out_what_has_used_as_much_of_what_it_lacked() {
-        let mut failures = Failures::default();
-        failures.remember(1, &lack(&[(2, 1), (0, 2)]));
+    fn cached_failure_prunes_configurations_missing_the_same_operations() {
+        let mut failures = FailureCache::default();
+        failures.remember(1, &missing_operations(&[(2, 1), (0, 2)]));
         assert!(failures.rules_out(1, &[2, 0, 1], &[]).is_some());
         assert!(
             failures.rules_out(1, &[2, 9, 0], &[2]).is_some(),
@@ -150,21 +150,21 @@ mod tests {
     }
 
     #[test]
-    fn of_two_failures_the_more_general_one_stays() {
-        let mut failures = Failures::default();
-        failures.remember(1, &lack(&[(0, 1), (1, 1)]));
-        failures.remember(1, &lack(&[(1, 1)]));
+    fn cache_keeps_the_more_general_failure() {
+        let mut failures = FailureCache::default();
+        failures.remember(1, &missing_operations(&[(0, 1), (1, 1)]));
+        failures.remember(1, &missing_operations(&[(1, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
-        failures.remember(1, &lack(&[(1, 2), (3, 1)]));
+        failures.remember(1, &missing_operations(&[(1, 2), (3, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
         failures.remember(1, &MissingOperations::default());
         assert_eq!(failures.rules_out(1, &[0, 0], &[]), Some(&[][..]));
     }
 
     #[test]
-    fn what_was_taken_on_the_way_is_not_requested_before() {
-        let mut before = lack(&[(1, 1)]);
-        before.note_after(&[0, 0, 1], &[(0, 2), (1, 3), (2, 1)]);
+    fn parent_failure_discounts_operations_used_by_the_step() {
+        let mut before = missing_operations(&[(1, 1)]);
+        before.merge_from_child(&[0, 0, 1], &[(0, 2), (1, 3), (2, 1)]);
         assert_eq!(before.as_slice(), &[(1, 2), (2, 1)]);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tribunal_history::Value;
 
 use super::{FEW_KEYS, Fact, Facts, KeyState, WriteFootprint};
-use crate::linearizability::revision_order::Frame;
+use crate::linearizability::revision_order::ForcedOrder;
 use crate::spec::etcd_kv::{EtcdKv, Kv};
 
 /// The value that a key is read with next.
@@ -79,7 +79,7 @@ impl RequiredChanges<'_> {
 
 impl<'a> Facts<'a> {
     /// Finds for all gaps the value that each key is read with next, unless a known change comes before that.
-    pub(super) fn find_dues(&self, frame: &Frame<'a>) -> Vec<Vec<NextReadValue<'a>>> {
+    pub(super) fn find_next_read_values(&self, frame: &ForcedOrder<'a>) -> Vec<Vec<NextReadValue<'a>>> {
         let writers = self.writers(frame);
         let behind = |revision: u64| self.gaps.partition_point(|gap| *gap <= revision);
         let of_key = |(key, of): (u32, &Vec<Fact<'a>>)| {
@@ -123,7 +123,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the value that a key is read with next, if the key lacks it here and no operation is left to put it.
-    fn missing(
+    fn unwritable_value(
         &self,
         key: u32,
         now: Option<&Kv>,
@@ -139,7 +139,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the changes that a gap must make to the keys. If there are many keys, nothing is known.
-    pub fn needed(&self, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> RequiredChanges<'_> {
+    pub fn required_changes(&self, state: &EtcdKv, gap: usize, used: &BTreeMap<u32, usize>) -> RequiredChanges<'_> {
         let mut needed = RequiredChanges::default();
         if self.keys.len() > FEW_KEYS {
             return needed;
@@ -151,7 +151,7 @@ impl<'a> Facts<'a> {
                 continue;
             }
             let now = state.kv(self.keys[key as usize]);
-            if let Some(due) = self.missing(key, now.as_ref(), gap, used) {
+            if let Some(due) = self.unwritable_value(key, now.as_ref(), gap, used) {
                 needed.dues.push(due);
                 needed.keys.push((key, KeyMismatch::Source(due)));
             }
@@ -169,7 +169,10 @@ impl<'a> Facts<'a> {
                     needed.keys.push((key, KeyMismatch::Count { created, is_low: false }));
                 }
             }
-            let Some(fact) = self.next(key, revision).filter(|fact| self.is_last(key, gap, fact)) else {
+            let Some(fact) = self
+                .next(key, revision)
+                .filter(|fact| self.is_last_chance_to_change(key, gap, fact))
+            else {
                 continue;
             };
             let (field, aspect) = match fact.what {
@@ -188,7 +191,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns true if no gap between this one and a fact can change the key.
-    fn is_last(&self, key: u32, gap: usize, fact: &Fact<'_>) -> bool {
+    fn is_last_chance_to_change(&self, key: u32, gap: usize, fact: &Fact<'_>) -> bool {
         let mut until = self.gaps[gap + 1..]
             .iter()
             .zip(gap + 1..)
@@ -207,7 +210,7 @@ impl<'a> Facts<'a> {
         let revision = state.revision();
         let fact = self.next(key, revision)?;
         let now = state.kv(self.keys[key as usize]);
-        if let Some(due) = self.missing(key, now.as_ref(), gap, used) {
+        if let Some(due) = self.unwritable_value(key, now.as_ref(), gap, used) {
             return Some(KeyMismatch::Source(due));
         }
         let miscount = self.version_count_conflict(key, now.as_ref(), revision);
@@ -219,14 +222,15 @@ impl<'a> Facts<'a> {
             (_, None) => KeyAspect::There,
             _ => KeyAspect::Value,
         };
-        let is_last = self.is_last(key, gap, fact);
+        let is_last = self.is_last_chance_to_change(key, gap, fact);
         let agrees = match fact.what {
             KeyState::Changed(_) => true,
             KeyState::Kept => now.is_some() || !is_last,
             KeyState::Absent => now.is_none() || !is_last,
             KeyState::Here(value, kv) => match kv.and_then(|kv| Some((kv, kv.modified?))) {
                 Some((kv, modified)) if modified <= revision => {
-                    return (!now.is_some_and(|now| now.shows(kv))).then_some(KeyMismatch::Key(KeyAspect::Numbers));
+                    return (!now.is_some_and(|now| now.agrees_with(kv)))
+                        .then_some(KeyMismatch::Key(KeyAspect::Numbers));
                 }
                 Some(_) => true,
                 None => !is_last || now.is_some_and(|now| value.is_none() || now.value.as_ref() == value),
@@ -270,7 +274,8 @@ impl<'a> Facts<'a> {
                     }
                     let until = |revision| self.gaps.partition_point(|gap| *gap <= revision);
                     let left = (until(revision)..until(modified)).filter(|gap| self.may_change(key, *gap));
-                    let (certain, possible): (Vec<usize>, Vec<usize>) = left.partition(|gap| self.is_pinned(key, *gap));
+                    let (certain, possible): (Vec<usize>, Vec<usize>) =
+                        left.partition(|gap| self.is_put_in_gap(key, *gap));
                     return Some(VersionCount {
                         created,
                         version,

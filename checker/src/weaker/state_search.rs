@@ -23,7 +23,7 @@ pub(super) enum SearchResult {
 }
 
 /// An operation, with those of its client that may follow once it has taken effect.
-struct Item<'a> {
+struct SessionOperation<'a> {
     entry: &'a Entry,
     key: usize,
     is_read: bool,
@@ -37,9 +37,9 @@ pub(super) fn search(
     is_timed: bool,
     budget: &mut Budget,
 ) -> SearchResult {
-    let mut items: Vec<Item<'_>> = Vec::new();
+    let mut items: Vec<SessionOperation<'_>> = Vec::new();
     for (key, partition) in partitions.iter().enumerate() {
-        let all = partition.entries.iter().map(|entry| Item {
+        let all = partition.entries.iter().map(|entry| SessionOperation {
             entry,
             key,
             is_read: Erased::is_read(&entry.op, entry.ret.as_ref()),
@@ -88,7 +88,7 @@ pub(super) fn search(
 
         let found = ready.range(from..).filter(has_begun).find_map(|&(_, index)| {
             budget.spend(1);
-            let Item { entry, key, .. } = items[index];
+            let SessionOperation { entry, key, .. } = items[index];
             let mut state = states[key].clone();
             entry.step(&mut state).then_some((index, state))
         });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::lineage::{Lineage, Zone};
-use super::{ErasedCase, WALK_MAX, WALK_OPERATIONS_MAX, contents, shown, strings};
+use super::{ErasedCase, WALK_MAX, WALK_OPERATIONS_MAX, collections, strings, written_or_observed_value};
 use crate::linearizability::brute;
 use crate::linearizability::elements::{self, Missing};
 use crate::sort::sort_by_number;
@@ -130,26 +130,26 @@ pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
     if let Some(missing) = elements::missing(&case.partition.entries) {
         return AnomalyPattern::Lacks(missing);
     }
-    if let Some(story) = contents::classify(case) {
+    if let Some(story) = collections::classify(case) {
         return story;
     }
     if case.partition.entries.iter().any(is_opaque) {
         return strings::classify(case).unwrap_or(AnomalyPattern::Other);
     }
     let lineage = Lineage::new(&case.minimal.entries);
-    phantom(case, &lineage)
+    find_phantom(case, &lineage)
         .or_else(|| {
-            lost_update(case, &lineage, |first, second| {
+            find_lost_update(case, &lineage, |first, second| {
                 !first.precedes(second) && !second.precedes(first)
             })
         })
-        .or_else(|| replaced(case, &lineage))
-        .or_else(|| lost_update(case, &lineage, |_, _| true))
-        .or_else(|| crossed_value_runs(case, &lineage))
+        .or_else(|| find_overwritten_read(case, &lineage))
+        .or_else(|| find_lost_update(case, &lineage, |_, _| true))
+        .or_else(|| find_interleaved_value_chains(case, &lineage))
         .unwrap_or(AnomalyPattern::Other)
 }
 
-fn phantom(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn find_phantom(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     case.minimal.entries.iter().find_map(|entry| {
         let observed = entry.class().observed().cloned()?;
         let end = entry.end?;
@@ -169,21 +169,28 @@ fn phantom_value(
     observed: &Value,
     value: Value,
 ) -> Option<AnomalyPattern> {
-    let mut makers = case.partition.entries.iter().filter(|other| makes(other, &value));
+    let mut makers = case
+        .partition
+        .entries
+        .iter()
+        .filter(|other| writes_value(other, &value));
     if value == case.initial() || makers.clone().any(|other| other.call < end && other.id != entry.id) {
         return None;
     }
     let later = makers.find(|other| other.id != entry.id).map(|other| other.id);
     let observer = entry.id;
     let observed = observed.clone();
-    let failed = case.failure(entry, |one| makes(one, &value)).map(|one| one.id);
+    let failed = case
+        .find_failed_operation(entry, |one| writes_value(one, &value))
+        .map(|one| one.id);
     if failed.is_none() {
         // It was to set the value, and answered that it was already there.
-        if observed == value && Erased::class(&entry.op, None).made() == Some(&value) && !makes(entry, &value) {
+        if observed == value && Erased::class(&entry.op, None).made() == Some(&value) && !writes_value(entry, &value) {
             let operation = observer;
             return Some(AnomalyPattern::ExecutedTwice { operation, value });
         }
-        if let story @ Some(AnomalyPattern::Phantom { failed: Some(_), .. }) = strings::phantom(case, entry) {
+        if let story @ Some(AnomalyPattern::Phantom { failed: Some(_), .. }) = strings::find_phantom_token(case, entry)
+        {
             return story;
         }
     }
@@ -197,13 +204,13 @@ fn phantom_value(
     })
 }
 
-fn makes(entry: &Entry, value: &Value) -> bool {
+fn writes_value(entry: &Entry, value: &Value) -> bool {
     entry.class().made() == Some(value)
 }
 
 /// Finds two updates that satisfy `concerns` and were made on a value that was there only once. An indeterminate one
 /// counts, since it would not be here if nothing depended on its effect.
-fn lost_update(
+fn find_lost_update(
     case: &ErasedCase<'_>,
     lineage: &Lineage<'_>,
     concerns: impl Fn(&Entry, &Entry) -> bool,
@@ -230,7 +237,7 @@ fn lost_update(
                 .partition
                 .entries
                 .iter()
-                .filter(|entry| makes(entry, value))
+                .filter(|entry| writes_value(entry, value))
                 .count();
             // If it was made twice, it could have been found twice.
             made + usize::from(*value == initial) == 1
@@ -245,7 +252,7 @@ fn lost_update(
 }
 
 /// Finds an observation of a value, or of one made from it, after another one had replaced it.
-fn replaced(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn find_overwritten_read(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     let entries = &case.minimal.entries;
     let mut observers: Vec<&Entry> = entries.iter().filter(|entry| entry.is_required()).collect();
     sort_by_number(&mut observers, |entry| u64::MAX - entry.end.unwrap_or_default());
@@ -257,15 +264,15 @@ fn replaced(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPatte
             let candidates = entries
                 .iter()
                 .filter(|entry| entry.precedes(observer))
-                .filter_map(|entry| Some((entry, shown(entry)?)))
-                .filter(|(entry, new)| !branch.contains(new) && lineage.was_before(&branch[length - 1], entry));
+                .filter_map(|entry| Some((entry, written_or_observed_value(entry)?)))
+                .filter(|(entry, new)| !branch.contains(new) && lineage.was_written_before(&branch[length - 1], entry));
             // A write says more than a read, and the one that ended last is the closest.
             let (newer, new) = candidates.max_by_key(|(entry, _)| (entry.class().made().is_some(), entry.end))?;
             Some(AnomalyPattern::Replaced {
                 observer: observer.id,
                 branch: branch.to_vec(),
                 newer: newer.id,
-                fate: fate(case, lineage, branch, newer, &new, observer),
+                fate: classify_missed_write(case, lineage, branch, newer, &new, observer),
                 new,
             })
         })
@@ -273,9 +280,9 @@ fn replaced(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPatte
 }
 
 /// Finds two runs of values that were each held before the other was held for the last time.
-fn crossed_value_runs(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn find_interleaved_value_chains(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
     let mut runs: Vec<(Vec<Value>, Zone<'_>)> = Vec::new();
-    for value in case.minimal.entries.iter().filter_map(shown) {
+    for value in case.minimal.entries.iter().filter_map(written_or_observed_value) {
         let ancestors = lineage.ancestors(&value);
         for length in 1..=ancestors.len() {
             let run = &ancestors[..length];
@@ -332,7 +339,7 @@ fn is_one_stale_read(case: &ErasedCase<'_>, branch: &[Value], new: &Value) -> bo
 
 /// Returns the fate of `new`, which `newer` shows, according to the whole history. Where that leaves it open, a stale
 /// read claims less than a lost write.
-fn fate(
+fn classify_missed_write(
     case: &ErasedCase<'_>,
     lineage: &Lineage<'_>,
     branch: &[Value],
@@ -346,7 +353,7 @@ fn fate(
     let swapped = has_swapped(observer)
         || branch
             .iter()
-            .filter_map(|value| lineage.maker(value))
+            .filter_map(|value| lineage.sole_writer_of(value))
             .any(|maker| newer.precedes(maker) && has_swapped(maker));
     let otherwise = if swapped {
         NewerValueFate::Overwritten

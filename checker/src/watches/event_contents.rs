@@ -5,7 +5,7 @@
 //! revision.
 
 use super::read::{Changes, Watch};
-use super::{GuaranteeViolation, change};
+use super::{GuaranteeViolation, describe_change};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     if let Some(event) = &watch.after_cancel {
@@ -16,7 +16,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         let key = event.key.as_str();
         let revision = event.revision;
         let received = format!("received {event}");
-        if !watch.range.contains(key) || !watch.wants(event.value.as_ref()) {
+        if !watch.range.contains(key) || !watch.passes_filters(event.value.as_ref()) {
             return Some(GuaranteeViolation::new(
                 revision,
                 format!("{received}, which does not match its keys or filters"),
@@ -30,7 +30,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         }
         let fact = known.at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
-            let what = change(key, fact.value.as_ref());
+            let what = describe_change(key, fact.value.as_ref());
             return Some(GuaranteeViolation::shown_by(
                 fact.shown_by,
                 revision,

@@ -35,7 +35,7 @@ impl OpenOperations {
             lists: Vec::new(),
             begins: Vec::new(),
         };
-        let let_in = opens.let_in(0, 0);
+        let let_in = opens.open_concurrent_operations(0, 0);
         opens.begins.push((0, let_in));
         opens
     }
@@ -59,7 +59,7 @@ impl OpenOperations {
 
     /// Returns how many of [`by_call`](Self::by_call) the lists up to the last configuration have let in. The others
     /// are not linearized.
-    pub fn let_in_count(&self) -> usize {
+    pub fn opened_count(&self) -> usize {
         self.begins.last().map_or(0, |&(_, let_in)| let_in)
     }
 
@@ -79,7 +79,7 @@ impl OpenOperations {
         let end = self.lists.len();
         self.lists.extend_from_within(begin..index);
         self.lists.extend_from_within(index + 1..end);
-        let let_in = self.let_in(end, let_in);
+        let let_in = self.open_concurrent_operations(end, let_in);
         self.begins.push((end, let_in));
     }
 
@@ -96,20 +96,20 @@ impl OpenOperations {
             end += usize::from(keeps(r));
         }
         self.lists.truncate(end);
-        let now = self.let_in(begin, let_in);
+        let now = self.open_concurrent_operations(begin, let_in);
         self.begins.push((begin, now));
         now != let_in
     }
 
     /// Removes the list of the last configuration.
-    pub fn take_back(&mut self) {
+    pub fn pop_configuration(&mut self) {
         let last = self.begins.pop();
         self.lists.truncate(last.map_or(0, |(begin, _)| begin));
     }
 
     /// Lets in the operations that begin before the first end of the list at `begin`; `let_in` were let in before.
     /// Returns the new count.
-    fn let_in(&mut self, begin: usize, mut let_in: usize) -> usize {
+    fn open_concurrent_operations(&mut self, begin: usize, mut let_in: usize) -> usize {
         while let Some(&r) = self.by_call.get(let_in) {
             let first = self
                 .lists

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Term};
 
-use super::{Broken, Invariant, Scene, voters_text};
+use super::{Broken, Invariant, Scene, format_voters};
 
 /// The invariant that a quorum confirms the leader before a linearizable read.
 #[derive(Default)]
@@ -93,7 +93,7 @@ impl Invariant for ReadsConfirmed {
                     return None;
                 }
                 *checked += 1;
-                self.named_by(scene, term, index, begun)
+                self.check_read_index(scene, term, index, begun)
             }
             Evidence::Read {
                 read: Some(read),
@@ -119,7 +119,7 @@ impl Invariant for ReadsConfirmed {
 }
 
 impl ReadsConfirmed {
-    fn named_by(
+    fn check_read_index(
         &self,
         scene: &Scene<'_>,
         term: Term,
@@ -152,8 +152,8 @@ impl ReadsConfirmed {
         if counted.any(|(_, configuration)| configuration.is_quorum(confirms)) {
             return None;
         }
-        let voters = voters_text(scene.view, configuration);
+        let voters = format_voters(scene.view, configuration);
         let why = format!("without confirming with a majority of {voters} that it was still the leader");
-        broken(why).map(|broken| broken.under(configuration))
+        broken(why).map(|broken| broken.with_configuration(configuration))
     }
 }

@@ -18,20 +18,20 @@ const LEADERS_MAX: usize = 3;
 /// Names the faults active between the last two times: first those still active at `moment_ns`, then those that had
 /// ended, kills first. The leaders are those since `begun_ns`.
 pub fn context(events: &[Event], begun_ns: u64, from_ns: u64, moment_ns: u64) -> String {
-    let mut parts = faults(events, from_ns, moment_ns);
-    parts.extend(leaders(events, begun_ns, moment_ns));
+    let mut parts = describe_faults(events, from_ns, moment_ns);
+    parts.extend(describe_leaders(events, begun_ns, moment_ns));
     parts.join(" ")
 }
 
 /// A fault from its start to its stop.
-struct Span<'a> {
+struct FaultSpan<'a> {
     start: &'a NemesisEvent,
     stop_ns: Option<u64>,
     /// The affected nodes, as last resolved.
     nodes: String,
 }
 
-impl Span<'_> {
+impl FaultSpan<'_> {
     /// Returns the kind of fault, or the name that another test tool gave it, with its nodes.
     fn name(&self) -> String {
         let name = match &self.start.fault {
@@ -55,15 +55,15 @@ impl Span<'_> {
     }
 }
 
-fn spans(events: &[Event]) -> Vec<Span<'_>> {
-    let mut spans: Vec<Span<'_>> = Vec::new();
+fn fault_spans(events: &[Event]) -> Vec<FaultSpan<'_>> {
+    let mut spans: Vec<FaultSpan<'_>> = Vec::new();
     for event in events {
         let Event::Nemesis(event) = event else { continue };
         if event.action == NemesisAction::Start {
-            spans.push(Span {
+            spans.push(FaultSpan {
                 start: event,
                 stop_ns: None,
-                nodes: nodes(event),
+                nodes: format_nodes(event),
             });
             continue;
         }
@@ -75,7 +75,7 @@ fn spans(events: &[Event]) -> Vec<Span<'_>> {
         };
         match event.action {
             NemesisAction::Stop => spans[index].stop_ns = Some(event.time_ns),
-            NemesisAction::Effective => spans[index].nodes = nodes(event),
+            NemesisAction::Effective => spans[index].nodes = format_nodes(event),
             // A fault without effect explains nothing.
             NemesisAction::NoEffect | NemesisAction::Error => {
                 spans.remove(index);
@@ -86,7 +86,7 @@ fn spans(events: &[Event]) -> Vec<Span<'_>> {
     spans
 }
 
-fn nodes(event: &NemesisEvent) -> String {
+fn format_nodes(event: &NemesisEvent) -> String {
     if event.nodes.is_empty() {
         return event.fault.select().to_string();
     }
@@ -96,8 +96,8 @@ fn nodes(event: &NemesisEvent) -> String {
     })
 }
 
-fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
-    let mut spans = spans(events);
+fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
+    let mut spans = fault_spans(events);
     spans.retain(|span| span.start.time_ns <= moment_ns);
     let (mut relevant, over): (Vec<_>, Vec<_>) = spans
         .into_iter()
@@ -127,7 +127,7 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
         .take(FAULTS_MAX)
         .sorted_by_key(|span| span.start.time_ns)
         .partition(|span| span.is_active_at(moment_ns));
-    let list = |spans: Vec<&Span<'_>>| listed(spans.iter().map(|span| span.describe(moment_ns)));
+    let list = |spans: Vec<&FaultSpan<'_>>| listed(spans.iter().map(|span| span.describe(moment_ns)));
     let mut parts = Vec::new();
     if !now.is_empty() {
         let faults = if now.len() == 1 { "fault" } else { "faults" };
@@ -141,7 +141,7 @@ fn faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String> {
 }
 
 /// Describes the observed leaders from `from_ns` to `moment_ns`.
-fn leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
+fn describe_leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<String> {
     let seen = events.iter().filter_map(|event| match event {
         Event::Leader(event) if event.time_ns <= moment_ns => Some(event),
         _ => None,

@@ -7,14 +7,14 @@
 //! Evidence: any write, read or other watch that shows a change of the key.
 
 use super::read::{Changes, Watch, WatchEvent};
-use super::{GuaranteeViolation, change};
+use super::{GuaranteeViolation, describe_change};
 
 pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
         let key = event.key.as_str();
         let revision = event.revision;
-        let previous = change(&before.key, before.value.as_ref());
+        let previous = describe_change(&before.key, before.value.as_ref());
         let shown = format!("received {event} with the previous value {previous}");
         if before.key != key || event.creates() {
             return Some(GuaranteeViolation::new(
@@ -30,19 +30,19 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
         }
         // Reports of other tools only have the value.
         let modified = match before.modified {
-            0 => known.written(key, before.value.as_ref(), revision),
+            0 => known.last_revision_with_value(key, before.value.as_ref(), revision),
             modified => Some(modified),
         };
         let Some(modified) = modified else { continue };
         let newer = known.between(key, modified, revision);
         if let Some((newer, fact)) = newer {
-            let what = change(key, fact.value.as_ref());
+            let what = describe_change(key, fact.value.as_ref());
             let what = format!("{shown}, although revision {newer} had already replaced it ({what})");
             return Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what));
         }
         let written = known.at(key, modified);
         if let Some(fact) = written.filter(|fact| fact.value != before.value) {
-            let what = change(key, fact.value.as_ref());
+            let what = describe_change(key, fact.value.as_ref());
             let what = format!("{shown}, although the change at revision {modified} was {what}");
             return Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what));
         }

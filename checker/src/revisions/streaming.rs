@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tribunal_history::operation::pair;
 use tribunal_history::{Event, Outcome, Seq};
 
-use super::{SEARCH_STEPS_MAX, counted, model_of, verdict};
+use super::{SEARCH_STEPS_MAX, default_model, verdict, verdict_with_counts};
 use crate::entries::entries;
 use crate::linearizability::revision_order::{self, Verdict};
 use crate::linearizability::{Entry, Partition};
@@ -54,8 +54,8 @@ impl LongHistory {
         self.open = self.events.len();
         operations.retain(|operation| !is_open(operation.completed));
         self.entries.append(&mut entries::<EtcdKv>(&operations)?.done);
-        let all = self.counted.get_or_insert_with(|| counted(&[]));
-        let more = counted(&operations);
+        let all = self.counted.get_or_insert_with(|| verdict_with_counts(&[]));
+        let more = verdict_with_counts(&operations);
         all.operations += more.operations;
         all.indeterminate += more.indeterminate;
         all.failed += more.failed;
@@ -74,7 +74,7 @@ impl LongHistory {
         let detail = "the revision order was verified by replay";
         let counted = self.counted.expect("the last events were just read");
         let mut verdict = verdict(&entries, counted, Outcome::Pass, detail);
-        verdict.consistency = model_of(&entries);
+        verdict.consistency = default_model(&entries);
         Ok(Some(verdict).filter(|verdict| verdict.reads > 0))
     }
 }
@@ -86,7 +86,7 @@ mod tests {
     use crate::revisions::check;
 
     #[test]
-    fn what_is_read_piece_by_piece_holds_like_the_whole() {
+    fn streaming_check_matches_in_memory_check() {
         for (wrong, info) in [(Wrong::Nothing, 1), (Wrong::Stale, 0)] {
             let shape = Shape {
                 operations: 100_000,

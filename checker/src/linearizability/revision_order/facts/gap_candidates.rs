@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::Value;
 
 use super::{FEW_KEYS, Fact, Facts, KeyState};
-use crate::linearizability::QuickMap;
-use crate::linearizability::revision_order::Frame;
+use crate::linearizability::FastHashMap;
+use crate::linearizability::revision_order::ForcedOrder;
 use crate::spec::etcd_kv::{Request, Txn};
 
 /// The keys that a request may put, those that it may delete, and those that it puts in any case: a bit for each.
@@ -68,7 +68,7 @@ impl<'a> Facts<'a> {
                     let missing = version.checked_sub(counted + 1 + known);
                     // The key exists, so an operation that changes no other key puts it.
                     let puts = |gap: &usize| {
-                        self.is_pinned(key, *gap)
+                        self.is_put_in_gap(key, *gap)
                             || self.keys.len() <= FEW_KEYS
                                 && (0..self.keys.len() as u32)
                                     .all(|other| other == key || !self.may_change(other, *gap))
@@ -93,16 +93,16 @@ impl<'a> Facts<'a> {
             what: KeyState::Here(None, None),
         };
         for (gap, key) in pins {
-            if !self.is_pinned(key, gap) {
+            if !self.is_put_in_gap(key, gap) {
                 self.pins[gap].push((key, changed));
             }
         }
     }
 
     /// Finds the operations that can have filled each gap in which a key is known to have been put.
-    pub(super) fn find_makers(&mut self, frame: &Frame<'a>) {
+    pub(super) fn find_gap_candidates(&mut self, frame: &ForcedOrder<'a>) {
         let writers = self.writers(frame);
-        let mut of_key: QuickMap<u32, Vec<u32>> = QuickMap::default();
+        let mut of_key: FastHashMap<u32, Vec<u32>> = FastHashMap::default();
         #[expect(clippy::iter_over_hash_type, reason = "they are sorted below")]
         for ((key, _), writers) in &writers {
             of_key.entry(*key).or_default().extend(writers);
@@ -123,17 +123,17 @@ impl<'a> Facts<'a> {
         };
         self.makers = (0..frame.gaps.len()).map(makers).collect();
         let keys = |makers: &Vec<u32>| {
-            let txns = makers.iter().filter_map(|filler| frame.act(*filler));
+            let txns = makers.iter().filter_map(|filler| frame.filler_txn(*filler));
             txns.flat_map(|txn| self.changed_by(txn)).collect()
         };
         self.changeable = self.makers.iter().map(|makers| makers.as_ref().map(keys)).collect();
     }
 
     /// Returns the operations that put each key, by value; those that keep the value are listed under `None`.
-    pub(super) fn writers(&self, frame: &Frame<'a>) -> QuickMap<(u32, Option<&'a Value>), Vec<u32>> {
-        let mut writers: QuickMap<(u32, Option<&Value>), Vec<u32>> = QuickMap::default();
+    pub(super) fn writers(&self, frame: &ForcedOrder<'a>) -> FastHashMap<(u32, Option<&'a Value>), Vec<u32>> {
+        let mut writers: FastHashMap<(u32, Option<&Value>), Vec<u32>> = FastHashMap::default();
         for (filler, txn) in frame.requests() {
-            txn.each(&mut |request| {
+            txn.for_each_request(&mut |request| {
                 let Some((key, value)) = request.put() else { return };
                 let Some(key) = self.find(key) else { return };
                 let writers = writers.entry((key, value)).or_default();
@@ -146,20 +146,22 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns true if a filler can have filled a gap, whatever the state.
-    pub fn can_fill(&self, frame: &Frame<'_>, filler: u32, gap: usize) -> bool {
-        frame.is_in_time(filler, &frame.gaps[gap]) && self.can_make(frame, filler, gap)
+    pub fn can_fill(&self, frame: &ForcedOrder<'_>, filler: u32, gap: usize) -> bool {
+        frame.real_time_allows(filler, &frame.gaps[gap]) && self.can_produce_state(frame, filler, gap)
     }
 
     /// Does the same regardless of time.
-    pub(super) fn can_make(&self, frame: &Frame<'_>, filler: u32, gap: usize) -> bool {
-        let Some(txn) = frame.act(filler) else { return true };
+    pub(super) fn can_produce_state(&self, frame: &ForcedOrder<'_>, filler: u32, gap: usize) -> bool {
+        let Some(txn) = frame.filler_txn(filler) else {
+            return true;
+        };
         let revision = self.gaps[gap];
         let is_untouched = |key| self.is_untouched(key, revision);
         let changes_kept = |request: &Request| match request {
             Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, end: None } => {
                 self.find(key).is_some_and(is_untouched)
             }
-            Request::Delete { key, end } => self.in_range(key, end.as_ref()).any(is_untouched),
+            Request::Delete { key, end } => self.key_ids_in_range(key, end.as_ref()).any(is_untouched),
             _ => false,
         };
         if txn.compares.is_empty() && txn.then.iter().any(changes_kept) {
@@ -174,7 +176,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns true if a key was certainly put in a gap.
-    pub(super) fn is_pinned(&self, key: u32, gap: usize) -> bool {
+    pub(super) fn is_put_in_gap(&self, key: u32, gap: usize) -> bool {
         self.pins[gap].iter().any(|(pinned, _)| *pinned == key)
     }
 
@@ -197,18 +199,18 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the keys that a transaction reaches if its comparisons hold, and if they do not.
-    pub(super) fn reach_of(&self, txn: &Txn) -> [WriteFootprint; 2] {
-        [true, txn.compares.is_empty()].map(|held| self.reach_of_branch(txn.branch(held)))
+    pub(super) fn write_footprints(&self, txn: &Txn) -> [WriteFootprint; 2] {
+        [true, txn.compares.is_empty()].map(|held| self.branch_write_footprint(txn.branch(held)))
     }
 
-    fn reach_of_branch(&self, requests: &[Request]) -> WriteFootprint {
+    fn branch_write_footprint(&self, requests: &[Request]) -> WriteFootprint {
         let txn = Txn {
             then: requests.to_vec().into(),
             ..Txn::default()
         };
         let mut reach = WriteFootprint::default();
-        txn.each(&mut |request| {
-            let bits = |(first, end)| self.in_range(first, end).fold(0, |bits, key| bits | 1 << key);
+        txn.for_each_request(&mut |request| {
+            let bits = |(first, end)| self.key_ids_in_range(first, end).fold(0, |bits, key| bits | 1 << key);
             match request {
                 Request::Put { .. } | Request::Edit { .. } => reach.puts |= request.keys().map_or(0, bits),
                 Request::Delete { .. } => reach.deletes |= request.keys().map_or(0, bits),
@@ -223,7 +225,7 @@ impl<'a> Facts<'a> {
     /// Returns the keys that a transaction may change.
     pub fn changed_by(&self, txn: &Txn) -> Vec<u32> {
         let mut spans = Vec::new();
-        txn.each(&mut |request| spans.extend(request.keys().filter(|_| request.range().is_none())));
+        txn.for_each_request(&mut |request| spans.extend(request.keys().filter(|_| request.range().is_none())));
         self.among(spans)
     }
 }

@@ -16,7 +16,7 @@ use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Request, Txn, TxnRet, is_within}
 const CANDIDATES_MAX: usize = 200;
 
 /// An acknowledged put.
-struct Put<'a> {
+struct AcknowledgedPut<'a> {
     entry: &'a Entry<EtcdKv>,
     revision: u64,
     key: &'a Key,
@@ -30,10 +30,10 @@ impl History<'_> {
         let mut puts = Vec::new();
         for entry in &self.entries {
             if let (Some(txn), Some(ret), Some(revision)) = (entry.op.txn(), entry.response(), revision_of(entry)) {
-                executed(txn, ret, &mut |request| {
+                for_each_executed_request(txn, ret, &mut |request| {
                     if let Request::Put { key, value, lease } = request {
                         let has_lease = *lease != 0;
-                        puts.push(Put {
+                        puts.push(AcknowledgedPut {
                             entry,
                             revision,
                             key,
@@ -44,39 +44,43 @@ impl History<'_> {
                 });
             }
         }
-        self.missing_at_the_end(&puts).or_else(|| self.revision_reused(&puts))
+        self.find_put_missing_from_final_reads(&puts)
+            .or_else(|| self.find_reused_revision(&puts))
     }
 
     /// Finds a key whose last put is missing from every final read.
-    fn missing_at_the_end(&self, puts: &[Put<'_>]) -> Option<Anomaly> {
+    fn find_put_missing_from_final_reads(&self, puts: &[AcknowledgedPut<'_>]) -> Option<Anomaly> {
         let began = self.events.iter().find_map(|event| match event {
             Event::Phase(event) if event.phase == Phase::FinalReads => Some(event.seq.0),
             _ => None,
         })?;
         let finals: Vec<&Entry<EtcdKv>> = self.entries.iter().filter(|entry| entry.call > began).collect();
         let before = puts.iter().filter(|put| put.entry.end < Some(began));
-        let last: BTreeMap<&Key, &Put> = before.map(|put| (put.key, put)).collect();
+        let last: BTreeMap<&Key, &AcknowledgedPut> = before.map(|put| (put.key, put)).collect();
         let lacking = last.into_values().filter_map(|put| {
-            let reads: Vec<_> = finals.iter().filter(|read| reads(read, put.key)).collect();
+            let reads: Vec<_> = finals.iter().filter(|read| is_current_read_of(read, put.key)).collect();
             let read = **reads.last()?;
-            reads.iter().all(|read| self.lacks(read, put)).then_some((put, read))
+            reads
+                .iter()
+                .all(|read| self.read_misses_put(read, put))
+                .then_some((put, read))
         });
         let (put, read) = lacking.min_by_key(|(put, _)| put.entry.end)?;
         let sentence = format!(
             "{} with revision {}, but the write is missing at the end of the run: {}.",
-            self.event(put.entry.id, "acknowledged"),
+            self.describe_completion(put.entry.id, "acknowledged"),
             put.revision,
-            self.event(read.id, "responded to")
+            self.describe_completion(read.id, "responded to")
         );
         Some(Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence).on(Some(put.key)))
     }
 
     /// Returns true if a read of a key shows a state without a put that had completed before.
-    fn lacks(&self, read: &Entry<EtcdKv>, put: &Put<'_>) -> bool {
+    fn read_misses_put(&self, read: &Entry<EtcdKv>, put: &AcknowledgedPut<'_>) -> bool {
         let Some(answer) = read.response().and_then(|ret| ret.answers.first()) else {
             return false;
         };
-        let Some(kv) = answer.shown().iter().find(|kv| kv.key == *put.key) else {
+        let Some(kv) = answer.kvs().iter().find(|kv| kv.key == *put.key) else {
             let deletes = |request: &Request| matches!(request, Request::Delete { key, end } if is_within(key, end.as_ref(), put.key));
             let may_delete = |entry: &Entry<EtcdKv>| {
                 revision_of(entry).is_none_or(|revision| revision >= put.revision)
@@ -101,7 +105,7 @@ impl History<'_> {
     }
 
     /// Finds a put whose revision the store gave to a later change, and that no read shows from then on.
-    fn revision_reused(&self, puts: &[Put<'_>]) -> Option<Anomaly> {
+    fn find_reused_revision(&self, puts: &[AcknowledgedPut<'_>]) -> Option<Anomaly> {
         let changes = self
             .entries
             .iter()
@@ -109,12 +113,12 @@ impl History<'_> {
         let last: BTreeMap<u64, &Entry<EtcdKv>> = changes.filter_map(|one| Some((revision_of(one)?, one))).collect();
         let reused = puts.iter().filter_map(|put| Some((put, *last.get(&put.revision)?)));
         let reused = reused.filter(|(put, later)| put.entry.precedes(later));
-        let shown = self.shown();
+        let shown = self.returned_kvs();
         reused.take(CANDIDATES_MAX).find_map(|(put, later)| {
             let read = self
                 .entries
                 .iter()
-                .find(|read| later.precedes(read) && reads(read, put.key))?;
+                .find(|read| later.precedes(read) && is_current_read_of(read, put.key))?;
             let mut since = shown
                 .iter()
                 .filter(|(id, _)| self.operations[*id].invoked.0 > later.call);
@@ -124,11 +128,11 @@ impl History<'_> {
             let sentence = format!(
                 "{} with revision {}, but the write was lost. At {}, {} assigned the same revision to {}, and no \
                  later response shows the write.",
-                self.event(put.entry.id, "acknowledged"),
+                self.describe_completion(put.entry.id, "acknowledged"),
                 put.revision,
                 seconds(self.operations[later.id].completed_ns.unwrap_or_default()),
                 self.operations[later.id].node,
-                self.request(later.id)
+                self.describe_request(later.id)
             );
             let shown = [put.entry.id, later.id, read.id];
             Some(Anomaly::new(AnomalyClass::LostWrite, shown, sentence).on(Some(put.key)))
@@ -137,7 +141,7 @@ impl History<'_> {
 }
 
 /// Returns true if an entry is a successful read of the newest revision that shows whether a key exists.
-fn reads(entry: &Entry<EtcdKv>, key: &Key) -> bool {
+fn is_current_read_of(entry: &Entry<EtcdKv>, key: &Key) -> bool {
     let Some(txn) = entry
         .op
         .txn()
@@ -154,10 +158,10 @@ fn reads(entry: &Entry<EtcdKv>, key: &Key) -> bool {
 }
 
 /// Calls `see` with each request that a transaction executed.
-fn executed<'a>(txn: &'a Txn, ret: &TxnRet, see: &mut dyn FnMut(&'a Request)) {
+fn for_each_executed_request<'a>(txn: &'a Txn, ret: &TxnRet, see: &mut dyn FnMut(&'a Request)) {
     for (request, answer) in txn.branch(ret.succeeded).iter().zip(&ret.answers) {
         match (request, answer) {
-            (Request::Txn(inner), Answer::Txn(ret)) => executed(inner, ret, see),
+            (Request::Txn(inner), Answer::Txn(ret)) => for_each_executed_request(inner, ret, see),
             _ => see(request),
         }
     }

@@ -43,7 +43,7 @@ impl Invariant for BootIsFold {
                 *checked += 1;
                 let recovered = last.map(|last| last.index);
                 if recovered < known.log.last() {
-                    return Some(lost(node, known.log.last(), recovered));
+                    return Some(lost_entries_violation(node, known.log.last(), recovered));
                 }
                 if purged.map(|purged| purged.index) < known.purged {
                     let sentence = format!("{node} recovered log entries that it had already purged");
@@ -116,7 +116,7 @@ fn differs_from_disk(
     })
 }
 
-fn lost(node: NodeId, durable: Option<LogIndex>, recovered: Option<LogIndex>) -> Broken {
+fn lost_entries_violation(node: NodeId, durable: Option<LogIndex>, recovered: Option<LogIndex>) -> Broken {
     let index = durable.unwrap_or_default();
     let ends = recovered.map_or_else(
         || "an empty log".to_owned(),

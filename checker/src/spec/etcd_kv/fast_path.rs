@@ -1,15 +1,15 @@
 //! A fast path for the most common steps, a get or a put of one key without conditions.
 //!
 //! Nearly all requests of a register workload are of this kind, and replaying them would spend most of the time on
-//! building answers that are compared and dropped. The slow path is [`EtcdKv::step_by_answer`].
+//! building answers that are compared and dropped. The slow path is [`EtcdKv::step_and_compare_response`].
 
 use std::sync::Arc;
 
-use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, Version, fits};
+use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, Version, agrees_if_recorded};
 
 impl EtcdKv {
     /// Applies `op` and returns whether `ret` fits, if it is of this kind; otherwise does nothing and returns none.
-    pub(super) fn plain_step(&mut self, op: &Op, ret: &Ret) -> Option<bool> {
+    pub(super) fn try_fast_step(&mut self, op: &Op, ret: &Ret) -> Option<bool> {
         let txn = op.txn()?;
         let response = ret.txn.as_ref().filter(|response| response.succeeded)?;
         let ([], [request], [answer]) = (&txn.compares[..], &txn.then[..], &response.answers[..]) else {
@@ -22,11 +22,11 @@ impl EtcdKv {
                 let held = self.at(&range.key, self.revision);
                 let is_shown = match (held, &kvs[..]) {
                     (None, []) => true,
-                    (Some(version), [seen]) => version.is_shown_by(&range.key, seen),
+                    (Some(version), [seen]) => version.agrees_with_kv(&range.key, seen),
                     _ => false,
                 };
                 let is_counted = count.is_none_or(|count| count == u64::from(held.is_some()));
-                Some(is_shown && is_counted && fits(&Some(self.revision), &ret.revision))
+                Some(is_shown && is_counted && agrees_if_recorded(&Some(self.revision), &ret.revision))
             }
             (Request::Put { key, value, lease }, Answer::Put { prev }) => {
                 let next = self.revision + 1;
@@ -34,7 +34,7 @@ impl EtcdKv {
                 let before = versions.last().filter(|version| version.version > 0);
                 let is_shown = match (prev, before) {
                     (None, _) | (Some(None), None) => true,
-                    (Some(Some(seen)), Some(before)) => before.is_shown_by(key, seen),
+                    (Some(Some(seen)), Some(before)) => before.agrees_with_kv(key, seen),
                     _ => false,
                 };
                 let (created, version) = before.map_or((next, 1), |before| (before.created, before.version + 1));
@@ -46,7 +46,7 @@ impl EtcdKv {
                     lease: *lease,
                 });
                 self.revision = next;
-                Some(is_shown && fits(&Some(next), &ret.revision))
+                Some(is_shown && agrees_if_recorded(&Some(next), &ret.revision))
             }
             _ => None,
         }
@@ -55,13 +55,13 @@ impl EtcdKv {
 
 impl Version {
     /// Returns whether `seen` agrees with this version of `key` in all fields that it has.
-    fn is_shown_by(&self, key: &Key, seen: &Kv) -> bool {
+    fn agrees_with_kv(&self, key: &Key, seen: &Kv) -> bool {
         *key == seen.key
             && seen.value.as_ref().is_none_or(|value| *value == self.value)
-            && fits(&Some(self.modified), &seen.modified)
-            && fits(&Some(self.created), &seen.created)
-            && fits(&Some(self.version), &seen.version)
-            && fits(&Some(self.lease), &seen.lease)
+            && agrees_if_recorded(&Some(self.modified), &seen.modified)
+            && agrees_if_recorded(&Some(self.created), &seen.created)
+            && agrees_if_recorded(&Some(self.version), &seen.version)
+            && agrees_if_recorded(&Some(self.lease), &seen.lease)
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use crate::spec::Spec as _;
 
     /// Draws an operation on one of three keys, mostly of the common kind.
-    fn op(draw: &mut Draw) -> Op {
+    fn random_op(draw: &mut Draw) -> Op {
         let key: Key = ["a", "b", "c"][draw.below(3) as usize].into();
         let range = Range {
             revision: [0, 0, 0, 2][draw.below(4) as usize],
@@ -101,7 +101,7 @@ mod tests {
     }
 
     /// Erases or changes a part of a response.
-    fn spoil(draw: &mut Draw, ret: &mut Ret) {
+    fn corrupt_response(draw: &mut Draw, ret: &mut Ret) {
         let number = |draw: &mut Draw| draw.percent(50).then(|| draw.below(4));
         if draw.percent(30) {
             ret.revision = number(draw);
@@ -140,19 +140,19 @@ mod tests {
     }
 
     #[test]
-    fn plain_steps_are_as_their_answers_say() {
+    fn fast_path_agrees_with_general_step() {
         let mut counts = [0; 3];
         for seed in 0..if cfg!(debug_assertions) { 3_000 } else { 100_000 } {
             let mut draw = Draw::new(seed);
             let mut etcd = EtcdKv::default();
             for _ in 0..12 {
-                let op = op(&mut draw);
+                let op = random_op(&mut draw);
                 let mut ret = etcd.clone().invoke(&op);
-                spoil(&mut draw, &mut ret);
+                corrupt_response(&mut draw, &mut ret);
                 let mut quick = etcd.clone();
                 let mut slow = etcd.clone();
-                let fits = slow.step_by_answer(&op, &ret);
-                match quick.plain_step(&op, &ret) {
+                let fits = slow.step_and_compare_response(&op, &ret);
+                match quick.try_fast_step(&op, &ret) {
                     Some(quick_fits) => {
                         counts[usize::from(quick_fits)] += 1;
                         assert_eq!(quick_fits, fits, "seed {seed}: {op:?} with {ret:?} in {etcd:?}");

@@ -10,7 +10,7 @@ use super::accesses::{Accesses, INITIAL};
 const ROUNDS: usize = 60;
 
 /// Returns a number for each transaction. `sessions` has the lengths of the sessions, which follow each other.
-pub(super) fn by_distances(sessions: &[usize], accesses: &Accesses) -> Vec<u64> {
+pub(super) fn estimate_times(sessions: &[usize], accesses: &Accesses) -> Vec<u64> {
     // Times run from 0 to 1. Two more nodes stand for the start and the end of the history.
     let start = accesses.nodes().len();
     let end = start + 1;
@@ -40,7 +40,7 @@ pub(super) fn by_distances(sessions: &[usize], accesses: &Accesses) -> Vec<u64> 
     }
 
     for _ in 0..ROUNDS {
-        adjust(&mut times, &distances, start);
+        relax_times(&mut times, &distances, start);
     }
     times[..start]
         .iter()
@@ -49,7 +49,7 @@ pub(super) fn by_distances(sessions: &[usize], accesses: &Accesses) -> Vec<u64> 
 }
 
 /// Moves each of the first `count` times toward the weighted mean of what its distances suggest.
-fn adjust(times: &mut [f64], distances: &[(usize, usize, f64)], count: usize) {
+fn relax_times(times: &mut [f64], distances: &[(usize, usize, f64)], count: usize) {
     /// Neighbors that both went all the way would swap places in every round.
     const DAMPING: f64 = 0.8;
 
