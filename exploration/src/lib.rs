@@ -17,7 +17,6 @@
 mod browse;
 mod cover;
 mod defect;
-mod drawing;
 pub mod evidence;
 mod invariant;
 mod model;
@@ -27,6 +26,7 @@ mod search;
 mod settings;
 mod snapshots;
 mod state;
+mod state_svg;
 mod step;
 mod trace;
 mod walk;

@@ -1,18 +1,29 @@
 //! The protocol in the form that stateright explores.
 //!
-//! States that differ only in the names of nodes count as one, so each state gets its [canonical
-//! names](State::canonical_names) before it is used. Results have constant names ([`tell`](crate::trace::tell)).
+//! stateright starts from the initial state, applies every enabled step, and skips states that it has already seen.
+//! The rules in `protocol.rs` mark violations in the state itself, so each invariant here only tests a bit.
+//!
+//! States that differ only in the names of nodes behave alike. Each state therefore gets its [canonical
+//! names](State::canonical_names) before stateright sees it (symmetry reduction):
+//!
+//! ```text
+//! step      roles after the step           canonical state
+//! Stand n1  candidate, follower, follower  candidate, follower, follower
+//! Stand n3  follower, follower, candidate  candidate, follower, follower (already seen)
+//! ```
+//!
+//! A node's name can thus change at every step. [`tell`](crate::trace::tell) restores stable names in a counterexample.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use stateright::{Model, Path, Property};
 
-use crate::drawing::draw;
 use crate::invariant::Invariant;
 use crate::reachable::{REACHABLE_EVENTS, ReachableEvent};
 use crate::settings::Settings;
 use crate::state::State;
+use crate::state_svg::draw;
 use crate::step::Step;
 
 /// The protocol within its bounds.
@@ -87,8 +98,11 @@ impl Model for Protocol {
         } else {
             Invariant::id
         };
+
         let invariants = Invariant::ALL.into_iter().zip(HOLDS);
         let invariants = invariants.map(|(invariant, holds)| Property::always(name(invariant), holds));
+
+        // These show that the bounds are wide enough to put the invariants to the test.
         let events = REACHABLE_EVENTS
             .iter()
             .filter(|event| (event.is_possible)(&self.settings));
@@ -100,7 +114,8 @@ impl Model for Protocol {
 
 type Condition = fn(&Protocol, &State) -> bool;
 
-/// The condition of each invariant, in the order of [`Invariant::ALL`].
+/// The condition of each invariant, in the order of [`Invariant::ALL`]. stateright takes function pointers, which
+/// cannot capture the invariant, so its bit is a const parameter.
 const HOLDS: [Condition; Invariant::ALL.len()] = [
     holds::<0>,
     holds::<1>,
@@ -116,6 +131,7 @@ const HOLDS: [Condition; Invariant::ALL.len()] = [
     holds::<11>,
 ];
 
+/// Returns false only for the first state that violates the invariant; see [`Protocol::told`].
 fn holds<const BIT: u16>(protocol: &Protocol, state: &State) -> bool {
     let bit = 1 << BIT;
     state.violated & bit == 0 || protocol.told.fetch_or(bit, Ordering::Relaxed) & bit != 0

@@ -1,5 +1,18 @@
-//! The protocol of the bundled store: openraft's rules, on a log in which votes and entries are one ordered stream, so
-//! that a durable vote makes everything durable that was written before it.
+//! The transition rules of the model: Raft as the bundled store runs it.
+//!
+//! [`Settings::steps`] lists the steps that are enabled in a state, and [`Settings::take`] applies one to a copy of the
+//! state. A step that breaks an invariant sets a bit in [`State::violated`]. With three nodes and disks that sync at
+//! once, three steps commit the first entry. A log is shown as the terms of its entries:
+//!
+//! ```text
+//! step             n1                         n2
+//! Stand n1         candidate in term 1
+//! Vote n1 -> n2    leader, log [1]            has voted for n1
+//! Append n1 -> n2  leader, log [1], commit 1  follows n1, log [1]
+//! ```
+//!
+//! Votes and entries are written to one ordered stream, so saving a vote makes all earlier writes durable. A [`Defect`]
+//! breaks one rule on purpose, to show that the search finds the resulting violation.
 //!
 //! Source: openraft 0.10.0-alpha.37, `engine/`; Raft dissertation §3 to §6. Where the two differ, the model follows
 //! openraft: a vote for the established leader of a term replaces one for another candidate, and an entry that a
@@ -16,19 +29,18 @@ use crate::state::{Entry, Log, NODES_MAX, Node, NodeIndex, Nodes, OnDisk, Read, 
 use crate::step::Step;
 
 impl Settings {
-    /// Returns the cluster as it was founded.
+    /// Returns the initial state of the cluster.
     pub fn founded(&self) -> State {
         State::founded(Nodes::first(self.founders))
     }
 
     /// Adds the possible next steps to `steps`; some of them may change nothing.
     pub fn steps(&self, state: &State, steps: &mut Vec<Step>) {
-        let nodes = || 0..self.nodes;
-        for node in nodes() {
+        for node in 0..self.nodes {
             let own = state.node(node);
-            self.steps_of_any(state, node, steps);
+            self.add_common_steps(state, node, steps);
             match own.role {
-                Role::Leader => self.steps_of_leader(state, node, steps),
+                Role::Leader => self.add_leader_steps(state, node, steps),
                 Role::Candidate => {
                     for voter in state.voters(node).iter() {
                         if !own.granted.has(voter) {
@@ -49,17 +61,23 @@ impl Settings {
         }
     }
 
-    fn steps_of_any(&self, state: &State, node: NodeIndex, steps: &mut Vec<Step>) {
+    /// Adds the steps that do not depend on the node being a candidate or a leader.
+    fn add_common_steps(&self, state: &State, node: NodeIndex, steps: &mut Vec<Step>) {
         let own = state.node(node);
-        if self.may_stand(state, node) && (!self.pre_vote || self.would_win(state, node)) {
+        if self.may_start_election(state, node) && (!self.pre_vote || self.would_win_pre_vote(state, node)) {
             steps.push(Step::Stand { node });
         }
+
+        // A rejected pre-vote request reveals the later term of the voter.
         if self.pre_vote && !own.leads() && state.voters(node).has(node) {
-            let later = state.voters(node).iter();
-            let later = later.filter(|from| state.node(*from).vote.term > own.vote.term);
-            let later = later.filter(|from| !state.would_vote(*from, node));
-            steps.extend(later.map(|from| Step::Learn { node, from }));
+            let rejecting_voters = state
+                .voters(node)
+                .iter()
+                .filter(|from| state.node(*from).vote.term > own.vote.term)
+                .filter(|from| !state.would_vote(*from, node));
+            steps.extend(rejecting_voters.map(|from| Step::Learn { node, from }));
         }
+
         if own.durable < own.log.last() {
             steps.push(Step::Sync { node });
         }
@@ -69,53 +87,60 @@ impl Settings {
         }
     }
 
-    fn steps_of_leader(&self, state: &State, leader: NodeIndex, steps: &mut Vec<Step>) {
+    fn add_leader_steps(&self, state: &State, leader: NodeIndex, steps: &mut Vec<Step>) {
         let own = state.node(leader);
         let last = own.log.last();
+
         for follower in (0..self.nodes).filter(|node| *node != leader) {
-            let known = own.matched[usize::from(follower)].min(last);
-            let other = &state.node(follower).log;
-            let same = own.log.common(other);
-            let reaches = same >= own.snapshot;
-            let sent = match (reaches, self.is_slow) {
-                (true, true) => known..=last,
+            let matched = own.matched[usize::from(follower)].min(last);
+            let follower_log = &state.node(follower).log;
+            let common_prefix = own.log.common(follower_log);
+            let has_needed_entries = common_prefix >= own.snapshot;
+            let last_indexes = match (has_needed_entries, self.is_slow) {
+                (true, true) => matched..=last,
                 (true, false) => last..=last,
                 // A message that lacks the entries the follower needs acts only as a heartbeat.
-                (false, _) => known.min(same)..=known.min(same),
+                (false, _) => matched.min(common_prefix)..=matched.min(common_prefix),
             };
-            steps.extend(sent.map(|upto| Step::Append { leader, follower, upto }));
-            if (self.is_slow || !reaches) && !state.node(follower).leads() {
-                let differing = own.snapshot.max(same + 1)..=last.min(other.last());
-                steps.extend(differing.map(|at| Step::Probe { leader, follower, at }));
+            steps.extend(last_indexes.map(|upto| Step::Append { leader, follower, upto }));
+
+            // A probe makes the follower truncate at a conflicting entry without appending anything.
+            if (self.is_slow || !has_needed_entries) && !state.node(follower).leads() {
+                let conflicts = own.snapshot.max(common_prefix + 1)..=last.min(follower_log.last());
+                steps.extend(conflicts.map(|at| Step::Probe { leader, follower, at }));
             }
+
             if self.may_send_snapshot(own, state.node(follower)) {
                 steps.push(Step::Install { leader, follower });
             }
         }
+
         if self.has_writes && last < self.entries {
             steps.push(Step::Write { leader });
         }
+
         if self.has_reads {
             steps.push(Step::Read { leader });
-            let ready = state
+            let up_to_date = state
                 .voters(leader)
                 .iter()
-                .filter(|to| *to != leader && state.node(*to).log == own.log && self.may_stand(state, *to));
-            steps.extend(ready.map(|to| Step::Transfer { leader, to }));
+                .filter(|to| *to != leader && state.node(*to).log == own.log && self.may_start_election(state, *to));
+            steps.extend(up_to_date.map(|to| Step::Transfer { leader, to }));
         }
-        if self.has_changes && last < self.entries && self.may_change(state, leader) {
+
+        if self.has_changes && last < self.entries && self.may_change_membership(state, leader) {
             let others = (0..self.nodes).filter(|node| *node != leader);
             steps.extend(others.map(|member| Step::Change { leader, member }));
         }
     }
 
     /// Returns true if a node may start an election: it is a voter, and a leader's first entry still fits into its log.
-    fn may_stand(&self, state: &State, node: NodeIndex) -> bool {
+    fn may_start_election(&self, state: &State, node: NodeIndex) -> bool {
         let own = state.node(node);
         !own.leads() && own.vote.term < self.terms && own.log.last() < self.entries && state.voters(node).has(node)
     }
 
-    fn would_win(&self, state: &State, node: NodeIndex) -> bool {
+    fn would_win_pre_vote(&self, state: &State, node: NodeIndex) -> bool {
         let voters = state.voters(node);
         let grant = |granted: Nodes, voter: NodeIndex| {
             if state.would_vote(voter, node) {
@@ -129,7 +154,7 @@ impl Settings {
 
     /// Returns true if a leader may change the members: one change at a time, and none before it has committed an entry
     /// of its own term.
-    fn may_change(&self, state: &State, leader: NodeIndex) -> bool {
+    fn may_change_membership(&self, state: &State, leader: NodeIndex) -> bool {
         let own = state.node(leader);
         let is_own_term = own.commit > 0 && own.log.entry(own.commit).term() == own.vote.term;
         own.log.changed_at() <= own.commit && (is_own_term || self.defect == Some(Defect::ChangeBeforeCommit))
@@ -137,30 +162,30 @@ impl Settings {
 
     /// Returns the state after a step; `None` if nothing has changed.
     pub fn take(&self, state: &State, step: Step) -> Option<State> {
-        let mut turn = Transition {
+        let mut transition = Transition {
             settings: self,
             state: *state,
         };
-        turn.take(step);
-        turn.end_read();
-        (turn.state != *state).then_some(turn.state)
+        transition.take(step);
+        transition.drop_read_if_deposed();
+        (transition.state != *state).then_some(transition.state)
     }
 
-    pub(crate) fn has(&self, defect: Defect) -> bool {
+    pub(crate) fn has_defect(&self, defect: Defect) -> bool {
         self.defect == Some(defect)
     }
 }
 
 impl State {
-    /// Returns true if a node would vote for another one that stands in the term after its own.
+    /// Returns true if `voter` would vote for `candidate` in the candidate's next term.
     pub fn would_vote(&self, voter: NodeIndex, candidate: NodeIndex) -> bool {
-        let own = self.node(voter);
-        let asks = self.node(candidate);
-        !asks.log.is_behind(&own.log) && Vote::of(asks.vote.term + 1, candidate).replaces(own.vote)
+        let voter = self.node(voter);
+        let requester = self.node(candidate);
+        !requester.log.is_behind(&voter.log) && Vote::of(requester.vote.term + 1, candidate).replaces(voter.vote)
     }
 }
 
-/// A step that is being taken.
+/// A copy of a state to which one step is being applied.
 pub(crate) struct Transition<'a> {
     pub settings: &'a Settings,
     pub state: State,
@@ -169,18 +194,18 @@ pub(crate) struct Transition<'a> {
 impl Transition<'_> {
     fn take(&mut self, step: Step) {
         match step {
-            Step::Stand { node } => self.stand(node),
-            Step::Transfer { to, .. } => self.stand(to),
+            Step::Stand { node } => self.start_election(node),
+            Step::Transfer { to, .. } => self.start_election(to),
             Step::Learn { node, from } => {
                 let vote = self.state.node(from).vote;
-                self.defer_to(node, vote);
+                self.adopt_later_term(node, vote);
             }
             Step::Vote {
                 candidate,
                 voter,
                 heard,
-            } => self.ask_for_vote(candidate, voter, heard),
-            Step::Append { leader, follower, upto } => self.append(leader, follower, upto),
+            } => self.request_vote(candidate, voter, heard),
+            Step::Append { leader, follower, upto } => self.append_entries(leader, follower, upto),
             Step::Probe { leader, follower, at } => {
                 if self.receive_from_leader(leader, follower) {
                     self.truncate(follower, at - 1);
@@ -197,16 +222,16 @@ impl Transition<'_> {
             }
             Step::Sync { node } => {
                 self.state.node_mut(node).sync();
-                self.count(node);
+                self.advance_commit_index(node);
             }
             Step::Crash { node, kept } => self.crash(node, kept),
-            Step::Snapshot { node } => self.snapshot(node),
-            Step::Install { leader, follower } => self.install(leader, follower),
-            Step::Read { leader } => self.read(leader),
+            Step::Snapshot { node } => self.take_snapshot(node),
+            Step::Install { leader, follower } => self.install_snapshot(leader, follower),
+            Step::Read { leader } => self.start_read(leader),
         }
     }
 
-    fn violate(&mut self, invariant: Invariant) {
+    fn record_violation(&mut self, invariant: Invariant) {
         self.state.violated |= invariant.bit();
     }
 
@@ -219,9 +244,10 @@ impl Transition<'_> {
         }
     }
 
-    fn stand(&mut self, node: NodeIndex) {
+    fn start_election(&mut self, node: NodeIndex) {
         let term = self.state.node(node).vote.term + 1;
         self.save_vote(node, Vote::of(term, node));
+
         let own = self.state.node_mut(node);
         own.follow();
         own.role = Role::Candidate;
@@ -230,14 +256,14 @@ impl Transition<'_> {
     }
 
     /// Adopts the later term of another node's vote, but not its knowledge of a leader.
-    fn defer_to(&mut self, node: NodeIndex, vote: Vote) {
+    fn adopt_later_term(&mut self, node: NodeIndex, vote: Vote) {
         if vote.term > self.state.node(node).vote.term {
             self.save_vote(node, vote.established(false));
             self.state.node_mut(node).follow();
         }
     }
 
-    fn ask_for_vote(&mut self, candidate: NodeIndex, voter: NodeIndex, heard: bool) {
+    fn request_vote(&mut self, candidate: NodeIndex, voter: NodeIndex, is_response_delivered: bool) {
         let request = self.state.node(candidate).vote;
         let own = self.state.node(voter);
         let is_granted = !self.state.node(candidate).log.is_behind(&own.log) && request.replaces(own.vote);
@@ -245,15 +271,17 @@ impl Transition<'_> {
             self.save_vote(voter, request);
             self.state.node_mut(voter).follow();
         }
-        if !heard {
+
+        // If the response is lost, the vote still binds the voter, but the candidate cannot count it.
+        if !is_response_delivered {
             return;
         }
         if is_granted {
             let candidate = self.state.node_mut(candidate);
             candidate.granted = candidate.granted.with(voter);
         } else {
-            let later = self.state.node(voter).vote;
-            self.defer_to(candidate, later);
+            let voter_vote = self.state.node(voter).vote;
+            self.adopt_later_term(candidate, voter_vote);
         }
         self.lead_if_elected(candidate);
     }
@@ -263,92 +291,108 @@ impl Transition<'_> {
         if own.role != Role::Candidate || !self.state.voters(node).majority_in(own.granted) {
             return;
         }
+
         let vote = own.vote.established(true);
         self.check_election(node);
         self.save_vote(node, vote);
+
         let own = self.state.node_mut(node);
         own.follow();
         own.role = Role::Leader;
+        // A new leader appends a no-op entry, because it can only commit by counting replicas in its own term.
         self.propose(node, Entry::of(vote.term));
     }
 
     fn check_election(&mut self, node: NodeIndex) {
         let own = *self.state.node(node);
         let term = own.vote.term;
-        let is_second = (0..NODES_MAX as NodeIndex).filter(|other| *other != node).any(|other| {
+        // Another node has won this term if a peer follows it, or already has an entry of the term.
+        let has_other_leader = (0..NODES_MAX as NodeIndex).filter(|other| *other != node).any(|other| {
             let other = self.state.node(other);
-            let knows_another =
+            let follows_other_leader =
                 other.vote.is_established && other.vote.term == term && other.vote.candidate() != Some(node);
-            knows_another || other.log.first_of(term).is_some()
+            follows_other_leader || other.log.first_of(term).is_some()
         });
-        if is_second {
-            self.violate(Invariant::OneLeader);
+        if has_other_leader {
+            self.record_violation(Invariant::OneLeader);
         }
+
         // A node may learn of its election only when a later leader has committed something.
         if self.state.committed.last_term() < term && !own.log.starts_with(&self.state.committed) {
-            self.violate(Invariant::LeaderHasAll);
+            self.record_violation(Invariant::LeaderHasAll);
         }
     }
 
     /// Appends an entry as a leader.
     fn propose(&mut self, leader: NodeIndex, entry: Entry) {
         self.state.node_mut(leader).log.push(entry);
-        self.written(leader);
-        self.count(leader);
+        self.sync_if_disk_is_fast(leader);
+        self.advance_commit_index(leader);
     }
 
     /// Records that a node has written entries. A fast disk syncs them at once, unless they wait for a snapshot.
-    fn written(&mut self, node: NodeIndex) {
+    fn sync_if_disk_is_fast(&mut self, node: NodeIndex) {
         let own = self.state.node_mut(node);
         if !self.settings.is_slow && own.on_disk.is_none() {
             own.sync();
         }
     }
 
-    /// Delivers a leader's message: the follower acknowledges its term and returns true, or tells it of a later one.
+    /// Handles the term of a leader's message, and returns true if the follower accepts it. If the follower has a newer
+    /// vote, the leader steps down.
     pub fn receive_from_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
         let vote = self.state.node(leader).vote;
-        let known = self.state.node(follower).vote;
-        if !vote.replaces(known) {
-            if known.replaces(vote) {
-                let is_itself = known.candidate() == Some(leader);
-                self.save_vote(leader, known.established(known.is_established && !is_itself));
+        let follower_vote = self.state.node(follower).vote;
+        if !vote.replaces(follower_vote) {
+            if follower_vote.replaces(vote) {
+                let is_for_sender = follower_vote.candidate() == Some(leader);
+                self.save_vote(
+                    leader,
+                    follower_vote.established(follower_vote.is_established && !is_for_sender),
+                );
                 self.state.node_mut(leader).follow();
             }
             return false;
         }
+
         self.save_vote(follower, vote);
         self.state.node_mut(follower).follow();
         true
     }
 
-    fn append(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
+    /// Delivers the leader's log through index `upto` (AppendEntries), and handles the response.
+    fn append_entries(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
         if !self.receive_from_leader(leader, follower) {
             return;
         }
+
+        // Only a conflict truncates. A follower whose log merely extends the message keeps its entries.
         let sent = self.state.node(leader).log.upto(upto);
-        let same = self.state.node(follower).log.common(&sent);
-        if same < self.state.node(follower).log.last().min(upto) {
-            self.truncate(follower, same);
+        let common_prefix = self.state.node(follower).log.common(&sent);
+        if common_prefix < self.state.node(follower).log.last().min(upto) {
+            self.truncate(follower, common_prefix);
         }
-        if same < upto {
+        if common_prefix < upto {
             let own = self.state.node_mut(follower);
-            for entry in &sent.entries()[usize::from(same)..] {
+            for entry in &sent.entries()[usize::from(common_prefix)..] {
                 own.log.push(*entry);
             }
-            self.written(follower);
-            self.check_logs(follower);
+            self.sync_if_disk_is_fast(follower);
+            self.check_log_matching(follower);
         }
+
+        // Entries after `upto` may differ from the leader's, so the commit index stops there.
         let commit = self.state.node(leader).commit.min(upto);
         let own = self.state.node_mut(follower);
         own.commit = own.commit.max(commit);
         self.check_applied(follower);
 
+        // The follower acknowledges only durable entries. Otherwise, a later append does so after a sync.
         let own = self.state.node(follower);
-        if own.durable >= upto || self.settings.has(Defect::AckBeforeSync) {
+        if own.durable >= upto || self.settings.has_defect(Defect::AckBeforeSync) {
             let matched = &mut self.state.node_mut(leader).matched[usize::from(follower)];
             *matched = upto.max(*matched);
-            self.count(leader);
+            self.advance_commit_index(leader);
         }
         self.confirm_read(leader, follower);
     }
@@ -358,10 +402,11 @@ impl Transition<'_> {
         let own = *self.state.node(node);
         // A deposed leader may truncate what a later one has committed, on a node that the later one never reached:
         // that copy was not counted.
-        let counts = own.vote.term >= self.state.committed.last_term();
-        if last < own.commit || (counts && last < own.log.common(&self.state.committed)) {
-            self.violate(Invariant::CommittedKept);
+        let is_term_current = own.vote.term >= self.state.committed.last_term();
+        if last < own.commit || (is_term_current && last < own.log.common(&self.state.committed)) {
+            self.record_violation(Invariant::CommittedKept);
         }
+
         let own = self.state.node_mut(node);
         own.log.truncate(last);
         own.commit = own.commit.min(last);
@@ -369,30 +414,35 @@ impl Transition<'_> {
         own.sync();
     }
 
-    /// Counts, as a leader, the nodes that durably have its log, and commits what a majority has, if that ends with an
-    /// entry of its own term.
-    fn count(&mut self, leader: NodeIndex) {
+    /// Commits the longest prefix of a leader's log that is durable on a majority, if it ends with an entry of the
+    /// leader's term. Does nothing on other nodes.
+    fn advance_commit_index(&mut self, leader: NodeIndex) {
         let own = self.state.node_mut(leader);
         if !own.leads() {
             return;
         }
-        let is_early = self.settings.has(Defect::AckBeforeSync);
-        own.matched[usize::from(leader)] = if is_early { own.log.last() } else { own.durable };
+
+        let acks_before_sync = self.settings.has_defect(Defect::AckBeforeSync);
+        own.matched[usize::from(leader)] = if acks_before_sync { own.log.last() } else { own.durable };
+
         let own = *self.state.node(leader);
         let voters = self.state.voters(leader);
-        let is_counted = |index: u8| {
+        let has_quorum = |index: u8| {
             let count = voters
                 .iter()
                 .filter(|voter| own.matched[usize::from(*voter)] >= index)
                 .count();
-            let twice = self.settings.has(Defect::ProgressMiscounted) && own.matched[usize::from(leader)] >= index;
-            2 * (count + usize::from(twice)) > voters.count() as usize
+            let counts_leader_twice =
+                self.settings.has_defect(Defect::ProgressMiscounted) && own.matched[usize::from(leader)] >= index;
+            2 * (count + usize::from(counts_leader_twice)) > voters.count() as usize
         };
-        let Some(index) = (own.commit + 1..=own.log.last()).rev().find(|index| is_counted(*index)) else {
+        let Some(index) = (own.commit + 1..=own.log.last()).rev().find(|index| has_quorum(*index)) else {
             return;
         };
+
+        // An entry of an earlier term can be overwritten even if a majority has it (figure 8 of the Raft paper).
         let is_own_term = own.log.entry(index).term() == own.vote.term;
-        if is_own_term || self.settings.has(Defect::OlderTermByCount) {
+        if is_own_term || self.settings.has_defect(Defect::OlderTermByCount) {
             self.commit(leader, index);
         }
     }
@@ -400,31 +450,35 @@ impl Transition<'_> {
     fn commit(&mut self, leader: NodeIndex, index: u8) {
         let own = *self.state.node(leader);
         let entries = own.log.upto(index);
-        let holds = |node: &NodeIndex| {
+        // The invariant is checked against the nodes' disks, not against what the leader believes about them.
+        let has_durable_copy = |node: &NodeIndex| {
             let node = self.state.node(*node);
             node.durable >= index && node.log.starts_with(&entries)
         };
-        let holders = (0..self.settings.nodes)
-            .filter(holds)
+        let replicas = (0..self.settings.nodes)
+            .filter(has_durable_copy)
             .fold(Nodes::default(), Nodes::with);
-        if !self.state.voters(leader).majority_in(holders) {
-            self.violate(Invariant::CommittedOnQuorum);
+        if !self.state.voters(leader).majority_in(replicas) {
+            self.record_violation(Invariant::CommittedOnQuorum);
             // The leader's first entry is not a client's write.
             if own.log.first_of(own.vote.term).is_some_and(|first| first < index) {
-                self.violate(Invariant::AcknowledgedOnQuorum);
+                self.record_violation(Invariant::AcknowledgedOnQuorum);
             }
         }
+
         let is_new = index > self.state.committed.last();
         if is_new && entries.last_term() != own.vote.term {
-            self.violate(Invariant::CommitsOwnTerm);
+            self.record_violation(Invariant::CommitsOwnTerm);
         }
+
         self.state.node_mut(leader).commit = index;
         self.check_applied(leader);
         if is_new {
             self.state.committed = entries;
-            let lacks = |node: &Node| node.leads() && node.vote.term > own.vote.term && !node.log.starts_with(&entries);
-            if self.state.nodes.iter().any(lacks) {
-                self.violate(Invariant::LeaderHasAll);
+            let is_incomplete_leader =
+                |node: &Node| node.leads() && node.vote.term > own.vote.term && !node.log.starts_with(&entries);
+            if self.state.nodes.iter().any(is_incomplete_leader) {
+                self.record_violation(Invariant::LeaderHasAll);
             }
         }
     }
@@ -434,61 +488,84 @@ impl Transition<'_> {
         let own = self.state.node(node);
         let applied = own.log.upto(own.commit);
         if applied.common(&self.state.committed) < own.commit.min(self.state.committed.last()) {
-            self.violate(Invariant::AppliedAgree);
+            self.record_violation(Invariant::AppliedAgree);
         }
     }
 
     /// Checks that two logs with the same entry are equal up to it.
-    pub fn check_logs(&mut self, node: NodeIndex) {
+    pub fn check_log_matching(&mut self, node: NodeIndex) {
         let own = self.state.node(node).log;
-        let differs = |other: &Log| {
-            let same = own.common(other);
-            let behind = own.entries().iter().zip(other.entries()).skip(usize::from(same));
-            behind.into_iter().any(|(one, another)| one.term() == another.term())
+        let violates_matching = |other: &Log| {
+            let common_prefix = own.common(other);
+            let diverged = own
+                .entries()
+                .iter()
+                .zip(other.entries())
+                .skip(usize::from(common_prefix));
+            diverged.into_iter().any(|(one, another)| one.term() == another.term())
         };
-        if self.state.nodes.iter().any(|other| differs(&other.log)) {
-            self.violate(Invariant::LogsMatch);
+        if self.state.nodes.iter().any(|other| violates_matching(&other.log)) {
+            self.record_violation(Invariant::LogsMatch);
         }
     }
 
+    /// Crashes and restarts a node. Its log survives through index `kept`.
     fn crash(&mut self, node: NodeIndex, kept: u8) {
         let own = *self.state.node(node);
-        let (had, left, snapshot) = match own.on_disk {
+        let (old_log, recovered_log, snapshot) = match own.on_disk {
             // The snapshot is lost, and the log that it was to replace remains.
             Some(OnDisk { log, snapshot }) if kept < own.snapshot => (log, log, snapshot),
             _ => (own.log, own.log.upto(kept), own.snapshot),
         };
-        let said = |leader: &Node| leader.matched[usize::from(node)].min(leader.log.common(&had));
-        if self.state.nodes.iter().any(|leader| said(leader) > left.common(&had)) {
-            self.violate(Invariant::BootIsFold);
+
+        // Every entry that a leader has counted as durable on this node must survive.
+        let acknowledged_to = |leader: &Node| leader.matched[usize::from(node)].min(leader.log.common(&old_log));
+        if self
+            .state
+            .nodes
+            .iter()
+            .any(|leader| acknowledged_to(leader) > recovered_log.common(&old_log))
+        {
+            self.record_violation(Invariant::BootIsFold);
         }
-        let is_own = own.vote.candidate() == Some(node);
-        let mut vote = own.vote.established(own.vote.is_established && !is_own);
-        if self.settings.has(Defect::VoteNotPersisted) && vote.candidate().is_some() {
+
+        // A leader restarts as a follower: it keeps its vote, but no longer treats it as won.
+        let voted_for_itself = own.vote.candidate() == Some(node);
+        let mut vote = own.vote.established(own.vote.is_established && !voted_for_itself);
+        if self.settings.has_defect(Defect::VoteNotPersisted) && vote.candidate().is_some() {
             vote = vote.forgotten();
-            self.violate(Invariant::VotesKept);
+            self.record_violation(Invariant::VotesKept);
         }
+
         let own = self.state.node_mut(node);
         own.follow();
         own.vote = vote;
-        own.log = left;
+        own.log = recovered_log;
         own.snapshot = snapshot;
         own.sync();
+        // The commit index is not durable, so it restarts at the snapshot.
         own.commit = snapshot;
     }
 
-    fn read(&mut self, leader: NodeIndex) {
+    /// Starts a linearizable read (ReadIndex).
+    fn start_read(&mut self, leader: NodeIndex) {
         let own = self.state.node(leader);
-        let first = own.log.first_of(own.vote.term).unwrap_or_default();
-        let without = self.settings.has(Defect::ReadWithoutQuorum);
+        let first_of_term = own.log.first_of(own.vote.term).unwrap_or_default();
+        let skips_quorum = self.settings.has_defect(Defect::ReadWithoutQuorum);
         self.state.read = Some(Read {
             leader,
-            index: if without { own.commit } else { own.commit.max(first) },
+            // A new leader's commit index may be stale until the first entry of its term is committed.
+            index: if skips_quorum {
+                own.commit
+            } else {
+                own.commit.max(first_of_term)
+            },
             floor: self.state.committed.last(),
             confirmed: Nodes::only(leader),
         });
-        if without {
-            self.answer_read();
+
+        if skips_quorum {
+            self.serve_read();
         } else {
             self.confirm_read(leader, leader);
         }
@@ -500,23 +577,23 @@ impl Transition<'_> {
         if let Some(read) = self.state.read.as_mut().filter(|read| read.leader == leader) {
             read.confirmed = read.confirmed.with(by);
             if voters.majority_in(read.confirmed) {
-                self.answer_read();
+                self.serve_read();
             }
         }
     }
 
-    fn answer_read(&mut self) {
+    fn serve_read(&mut self) {
         let Some(read) = self.state.read.take() else { return };
         if !self.state.voters(read.leader).majority_in(read.confirmed) {
-            self.violate(Invariant::ReadsConfirmed);
+            self.record_violation(Invariant::ReadsConfirmed);
         }
         if read.index < read.floor {
-            self.violate(Invariant::ReadIndexFresh);
+            self.record_violation(Invariant::ReadIndexFresh);
         }
     }
 
     /// Drops a read if its node is not the leader anymore.
-    fn end_read(&mut self) {
+    fn drop_read_if_deposed(&mut self) {
         let leads = |read: &Read| self.state.node(read.leader).leads();
         if self.state.read.as_ref().is_some_and(|read| !leads(read)) {
             self.state.read = None;

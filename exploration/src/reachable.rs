@@ -36,7 +36,7 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
             state
                 .nodes
                 .iter()
-                .any(|leader| leader.leads() && contradicts(state, leader))
+                .any(|leader| leader.leads() && has_conflicting_follower(state, leader))
         },
     },
     ReachableEvent {
@@ -44,7 +44,7 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
         is_possible: |settings| settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
         happens: |_, state| {
             let terms = state.committed.entries().iter().map(|entry| entry.term());
-            terms.min() < terms_last(state)
+            terms.min() < last_committed_term(state)
         },
     },
     ReachableEvent {
@@ -82,7 +82,7 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
         is_possible: |settings| {
             settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1
         },
-        happens: |_, state| state.nodes.iter().any(replaces_another),
+        happens: |_, state| state.nodes.iter().any(snapshot_replaces_conflicting_log),
     },
     ReachableEvent {
         name: "a node restarts from a snapshot",
@@ -95,19 +95,19 @@ pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
     },
 ];
 
-fn contradicts(state: &State, leader: &Node) -> bool {
+fn has_conflicting_follower(state: &State, leader: &Node) -> bool {
     let cuts = |node: &Node| {
         leader.vote.replaces(node.vote) && node.log.common(&leader.log) < node.log.last().min(leader.log.last())
     };
     state.nodes.iter().any(cuts)
 }
 
-fn replaces_another(node: &Node) -> bool {
+fn snapshot_replaces_conflicting_log(node: &Node) -> bool {
     let differs = |on_disk: OnDisk| !node.log.starts_with(&on_disk.log);
     node.on_disk.is_some_and(differs)
 }
 
-fn terms_last(state: &State) -> Option<u8> {
+fn last_committed_term(state: &State) -> Option<u8> {
     state.committed.entries().last().map(|entry| entry.term())
 }
 

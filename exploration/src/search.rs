@@ -66,17 +66,24 @@ pub fn explore(
     mut should_continue: impl FnMut(Progress) -> bool + Send,
 ) -> Result<SearchResult, OutOfRange> {
     settings.check()?;
-    let explored = search_breadth_first(settings, search, &mut should_continue);
-    if explored.violations.is_empty() || search.threads.get() == 1 {
-        return Ok(explored);
+
+    let result = search_breadth_first(settings, search, &mut should_continue);
+    if result.violations.is_empty() || search.threads.get() == 1 {
+        return Ok(result);
     }
+
     // Several threads do not visit the states in order; a single one finds the nearest violation first.
-    let alone = Search {
+    let single_threaded = Search {
         threads: NonZeroUsize::MIN,
         ..search
     };
-    let again = search_breadth_first(settings, alone, &mut should_continue);
-    Ok(if again.violations.is_empty() { explored } else { again })
+    let shortest = search_breadth_first(settings, single_threaded, &mut should_continue);
+    // The second search may have been stopped before it reached the violation.
+    Ok(if shortest.violations.is_empty() {
+        result
+    } else {
+        shortest
+    })
 }
 
 fn search_breadth_first(
@@ -85,25 +92,29 @@ fn search_breadth_first(
     should_continue: &mut (dyn FnMut(Progress) -> bool + Send),
 ) -> SearchResult {
     let protocol = Protocol::new(settings.clone());
-    let finish = match search.until {
+    let stop_condition = match search.until {
         Some(invariant) => HasDiscoveries::AnyOf(BTreeSet::from([invariant.id()])),
         None => HasDiscoveries::AnyFailures,
     };
-    let mut watcher = ProgressReporter {
+    let mut reporter = ProgressReporter {
         protocol: protocol.clone(),
         should_continue,
         last: None,
         has_stopped: false,
     };
-    let checker = protocol.clone().checker();
-    let checker = checker.threads(search.threads.get()).finish_when(finish).spawn_bfs();
-    let checker = checker.join_and_report(&mut watcher);
 
-    let took = watcher.last.map_or(Duration::ZERO, |last| last.took);
-    let mut found = checker.discoveries();
+    let checker = protocol.clone().checker();
+    let checker = checker
+        .threads(search.threads.get())
+        .finish_when(stop_condition)
+        .spawn_bfs();
+    let checker = checker.join_and_report(&mut reporter);
+
+    let took = reporter.last.map_or(Duration::ZERO, |last| last.took);
+    let mut discoveries = checker.discoveries();
     let mut violations = Vec::new();
     for invariant in Invariant::ALL {
-        if let Some(path) = found.remove(invariant.id()) {
+        if let Some(path) = discoveries.remove(invariant.id()) {
             violations.push(Counterexample {
                 invariant,
                 steps: tell(&protocol, path.into_actions()),
@@ -111,14 +122,16 @@ fn search_breadth_first(
         }
     }
     violations.sort_by_key(|violation| violation.steps.len());
+
     let properties = protocol.properties();
-    let expected = properties
+    let reachability = properties
         .iter()
         .filter(|property| property.expectation == Expectation::Sometimes);
-    let is_found = match search.until {
+    let has_violation = match search.until {
         Some(invariant) => violations.iter().any(|violation| violation.invariant == invariant),
         None => !violations.is_empty(),
     };
+
     SearchResult {
         progress: Progress {
             distinct: checker.unique_state_count() as u64,
@@ -126,10 +139,10 @@ fn search_breadth_first(
             depth: checker.max_depth() as u64,
             took,
         },
-        is_complete: !is_found && !watcher.has_stopped,
+        is_complete: !has_violation && !reporter.has_stopped,
         violations,
-        happened: expected
-            .map(|property| (property.name, found.contains_key(property.name)))
+        happened: reachability
+            .map(|property| (property.name, discoveries.contains_key(property.name)))
             .collect(),
     }
 }
@@ -151,6 +164,7 @@ impl Reporter<Protocol> for ProgressReporter<'_> {
             took: data.duration,
         };
         self.last = Some(progress);
+
         if data.done {
             // stateright replays the traces to its results, for which steps must be possible.
             self.protocol.stop.store(false, Ordering::Relaxed);

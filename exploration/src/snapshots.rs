@@ -23,7 +23,7 @@ impl Node {
     }
 
     /// Sets a durable snapshot of entries that are in the log.
-    fn cover(&mut self, last: u8) {
+    fn set_durable_snapshot(&mut self, last: u8) {
         self.snapshot = last;
         self.commit = self.commit.max(last);
         self.durable = self.durable.max(last);
@@ -31,11 +31,12 @@ impl Node {
 
     /// Replaces the log by a snapshot that is not durable yet. Unsynced data counts as durable here: a crash that loses
     /// it as well might as well have come before the snapshot, since the node has sent nothing since.
-    fn replace(&mut self, sent: Log) {
+    fn replace_log_with_snapshot(&mut self, sent: Log) {
         if self.log.last() >= sent.last() {
             // This truncation is safe: a quorum without this node has the conflicting entry.
             self.log.truncate(self.commit);
         }
+
         self.on_disk = Some(OnDisk {
             log: self.log,
             snapshot: self.snapshot,
@@ -51,27 +52,29 @@ impl Settings {
     /// Returns true if a leader's snapshot may arrive and have an effect. It may arrive late, after the follower has
     /// received the same entries.
     pub(crate) fn may_send_snapshot(&self, leader: &Node, follower: &Node) -> bool {
-        let is_ignored = !self.has(Defect::SnapshotOverNewerLog);
-        leader.snapshot > if is_ignored { follower.commit } else { 0 }
+        let ignores_stale_snapshots = !self.has_defect(Defect::SnapshotOverNewerLog);
+        leader.snapshot > if ignores_stale_snapshots { follower.commit } else { 0 }
     }
 }
 
 impl Transition<'_> {
     /// Makes a snapshot. It is written beside the log, so a crash before it is durable changes nothing.
-    pub fn snapshot(&mut self, node: NodeIndex) {
+    pub fn take_snapshot(&mut self, node: NodeIndex) {
         let own = self.state.node_mut(node);
-        own.cover(own.commit);
+        own.set_durable_snapshot(own.commit);
     }
 
-    pub fn install(&mut self, leader: NodeIndex, follower: NodeIndex) {
+    pub fn install_snapshot(&mut self, leader: NodeIndex, follower: NodeIndex) {
         if !self.receive_from_leader(leader, follower) {
             return;
         }
+
         let own = self.state.node(leader);
         let sent = own.log.upto(own.snapshot);
-        if self.settings.has(Defect::SnapshotOverNewerLog) && self.state.node(follower).log.starts_with(&sent) {
+        if self.settings.has_defect(Defect::SnapshotOverNewerLog) && self.state.node(follower).log.starts_with(&sent) {
             self.truncate(follower, sent.last());
         }
+
         let own = self.state.node_mut(follower);
         if own.commit < sent.last() {
             if own.on_disk.is_some() {
@@ -79,12 +82,13 @@ impl Transition<'_> {
                 own.sync();
             }
             if own.log.starts_with(&sent) {
-                own.cover(sent.last());
+                own.set_durable_snapshot(sent.last());
             } else {
-                own.replace(sent);
+                own.replace_log_with_snapshot(sent);
             }
         }
-        self.check_logs(follower);
+
+        self.check_log_matching(follower);
         self.check_applied(follower);
         self.confirm_read(leader, follower);
     }

@@ -249,10 +249,10 @@ impl Vote {
     /// Returns true if a node with the vote `other` adopts this one: it has a later term, or more information on the
     /// same one.
     pub fn replaces(self, other: Self) -> bool {
-        let says_more = other.candidate == NOBODY
+        let wins_within_term = other.candidate == NOBODY
             || (self.candidate == other.candidate && self.is_established >= other.is_established)
             || (self.is_established && !other.is_established);
-        self.term > other.term || (self.term == other.term && says_more)
+        self.term > other.term || (self.term == other.term && wins_within_term)
     }
 }
 
@@ -408,11 +408,11 @@ impl State {
     }
 
     /// Returns all data as bytes.
-    fn bytes(&self) -> [u8; BYTES] {
+    fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
-        let (of_nodes, rest) = bytes.split_at_mut(NODES_MAX * NODE_BYTES);
-        for (node, bytes) in self.nodes.iter().zip(of_nodes.chunks_exact_mut(NODE_BYTES)) {
-            put_log(&node.log, &mut bytes[..8]);
+        let (node_bytes, rest) = bytes.split_at_mut(NODES_MAX * NODE_BYTES);
+        for (node, bytes) in self.nodes.iter().zip(node_bytes.chunks_exact_mut(NODE_BYTES)) {
+            encode_log(&node.log, &mut bytes[..8]);
             bytes[8] = node.vote.term | node.vote.candidate << 3 | u8::from(node.vote.is_established) << 6;
             bytes[9] = node.role as u8;
             bytes[10] = node.durable;
@@ -420,12 +420,13 @@ impl State {
             bytes[12] = node.granted.0;
             bytes[13] = node.snapshot;
             if let Some(on_disk) = node.on_disk {
-                put_log(&on_disk.log, &mut bytes[14..22]);
+                encode_log(&on_disk.log, &mut bytes[14..22]);
                 bytes[22] = on_disk.snapshot + 1;
             }
             bytes[23..].copy_from_slice(&node.matched);
         }
-        put_log(&self.committed, &mut rest[..8]);
+
+        encode_log(&self.committed, &mut rest[..8]);
         rest[8] = self.founders.0;
         rest[9..11].copy_from_slice(&self.violated.to_le_bytes());
         if let Some(read) = self.read {
@@ -436,7 +437,7 @@ impl State {
 
     /// Returns a key that is equal for equal states.
     pub(crate) fn key(&self) -> Vec<u8> {
-        self.bytes().into()
+        self.encode().into()
     }
 
     /// Returns the state with other names for the nodes.
@@ -459,6 +460,7 @@ impl State {
             }
             renamed.nodes[usize::from(names.0[old])] = node;
         }
+
         renamed.founders = names.of_all(self.founders);
         renamed.committed.rename(names);
         if let Some(read) = &mut renamed.read {
@@ -480,10 +482,11 @@ impl State {
     pub fn canonical_names(&self, count: u8) -> NodeRenaming {
         let mut order: [(u128, NodeIndex); NODES_MAX] = [(0, 0); NODES_MAX];
         for (index, (node, slot)) in (0..count).zip(self.nodes.iter().zip(&mut order)) {
-            *slot = (self.unnamed_data(index, node), index);
+            *slot = (self.symmetry_sort_key(index, node), index);
         }
         let order = &mut order[..usize::from(count)];
         order.sort_unstable();
+
         let mut names = NodeRenaming::default();
         for (new, (_, old)) in (0..).zip(order.iter()) {
             names.0[usize::from(*old)] = new;
@@ -492,7 +495,7 @@ impl State {
     }
 
     /// Returns the data of a node, independent of all names.
-    fn unnamed_data(&self, index: NodeIndex, node: &Node) -> u128 {
+    fn symmetry_sort_key(&self, index: NodeIndex, node: &Node) -> u128 {
         let mut bytes = [0; 16];
         bytes[15] = 2 - node.role as u8;
         bytes[14] = 7 - node.vote.term;
@@ -502,6 +505,7 @@ impl State {
         }
         bytes[5] = node.durable | node.snapshot << 3;
         bytes[4] = node.commit | node.on_disk.map_or(0, |on_disk| on_disk.log.length + 1) << 3;
+
         let is_own = node.vote.candidate() == Some(index);
         let is_reader = self.read.is_some_and(|read| read.leader == index);
         let has_confirmed = self.read.is_some_and(|read| read.confirmed.has(index));
@@ -511,6 +515,8 @@ impl State {
             | u8::from(has_confirmed) << 3
             | u8::from(self.founders.has(index)) << 4
             | u8::from(node.vote.candidate().is_none()) << 5;
+
+        // References from other nodes are summed, because a sum does not depend on their order.
         for other in &self.nodes {
             bytes[2] += u8::from(other.granted.has(index));
             bytes[1] += other.matched[usize::from(index)];
@@ -522,7 +528,7 @@ impl State {
 
 impl Hash for State {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write(&self.bytes());
+        state.write(&self.encode());
     }
 }
 
@@ -566,7 +572,7 @@ impl fmt::Debug for State {
     }
 }
 
-fn put_log(log: &Log, bytes: &mut [u8]) {
+fn encode_log(log: &Log, bytes: &mut [u8]) {
     for (byte, entry) in bytes.iter_mut().zip(log.entries) {
         *byte = entry.0;
     }

@@ -38,10 +38,10 @@ pub fn walk(
         walked.ways += 1;
         let trace = random_trace(settings, &mut rng, length);
         walked.steps += trace.len() as u64;
-        if let Some(invariant) = violated(settings, &trace) {
+        if let Some(invariant) = first_violated_invariant(settings, &trace) {
             walked.violation = Some(Counterexample {
                 invariant,
-                steps: follow(settings, shorten(settings, trace, invariant)),
+                steps: follow(settings, shrink_trace(settings, trace, invariant)),
             });
             break;
         }
@@ -73,7 +73,7 @@ fn random_trace(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<S
 }
 
 /// Returns the first invariant that is violated at the end of a trace.
-fn violated(settings: &Settings, trace: &[Step]) -> Option<Invariant> {
+fn first_violated_invariant(settings: &Settings, trace: &[Step]) -> Option<Invariant> {
     let (_, end) = possible(settings, trace.iter().copied());
     Invariant::ALL
         .into_iter()
@@ -81,7 +81,7 @@ fn violated(settings: &Settings, trace: &[Step]) -> Option<Invariant> {
 }
 
 /// Removes each step without which the violation remains, from the last to the first, until none is left to remove.
-fn shorten(settings: &Settings, mut trace: Vec<Step>, invariant: Invariant) -> Vec<Step> {
+fn shrink_trace(settings: &Settings, mut trace: Vec<Step>, invariant: Invariant) -> Vec<Step> {
     loop {
         let before = trace.len();
         for index in (0..before).rev() {

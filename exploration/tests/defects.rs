@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 
 use tribunal_exploration::{Defect, Search, explore};
 
-fn shortest(defect: Defect) -> Vec<String> {
+fn shortest_counterexample(defect: Defect) -> Vec<String> {
     let search = Search {
         threads: NonZeroUsize::MIN,
         until: Some(defect.harm()),
@@ -19,9 +19,9 @@ fn shortest(defect: Defect) -> Vec<String> {
 }
 
 #[test]
-fn a_forgotten_vote_gives_a_term_two_leaders() {
+fn unpersisted_vote_elects_two_leaders_in_one_term() {
     assert_eq!(
-        shortest(Defect::VoteNotPersisted),
+        shortest_counterexample(Defect::VoteNotPersisted),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
@@ -33,9 +33,9 @@ fn a_forgotten_vote_gives_a_term_two_leaders() {
 }
 
 #[test]
-fn an_older_term_committed_by_count_is_lost() {
+fn committing_older_term_by_replica_count_loses_entry() {
     assert_eq!(
-        shortest(Defect::OlderTermByCount),
+        shortest_counterexample(Defect::OlderTermByCount),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
@@ -55,9 +55,9 @@ fn an_older_term_committed_by_count_is_lost() {
 }
 
 #[test]
-fn a_read_without_a_quorum_is_stale() {
+fn read_without_quorum_is_stale() {
     assert_eq!(
-        shortest(Defect::ReadWithoutQuorum),
+        shortest_counterexample(Defect::ReadWithoutQuorum),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
@@ -70,9 +70,9 @@ fn a_read_without_a_quorum_is_stale() {
 }
 
 #[test]
-fn an_entry_acknowledged_before_its_sync_is_lost() {
+fn ack_before_sync_loses_entry() {
     assert_eq!(
-        shortest(Defect::AckBeforeSync),
+        shortest_counterexample(Defect::AckBeforeSync),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
@@ -85,9 +85,9 @@ fn an_entry_acknowledged_before_its_sync_is_lost() {
 }
 
 #[test]
-fn members_changed_before_a_commit_lose_an_entry() {
+fn membership_change_before_first_commit_loses_entry() {
     assert_eq!(
-        shortest(Defect::ChangeBeforeCommit),
+        shortest_counterexample(Defect::ChangeBeforeCommit),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1",
@@ -106,9 +106,9 @@ fn members_changed_before_a_commit_lose_an_entry() {
 }
 
 #[test]
-fn a_copy_counted_twice_is_no_quorum() {
+fn double_counted_replica_commits_without_quorum() {
     assert_eq!(
-        shortest(Defect::ProgressMiscounted),
+        shortest_counterexample(Defect::ProgressMiscounted),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
@@ -120,9 +120,9 @@ fn a_copy_counted_twice_is_no_quorum() {
 }
 
 #[test]
-fn a_late_snapshot_in_place_of_a_newer_log_loses_an_entry() {
+fn stale_snapshot_over_newer_log_loses_entry() {
     assert_eq!(
-        shortest(Defect::SnapshotOverNewerLog),
+        shortest_counterexample(Defect::SnapshotOverNewerLog),
         [
             "n1 starts an election in term 1",
             "n2 votes for n1 in term 1; n1 becomes the leader of term 1",

@@ -340,7 +340,7 @@ fn position(log: &Log, index: u8) -> Position {
     }
 }
 
-fn explained(validated: &ValidationResult, trace: &[TraceStep]) {
+fn assert_explained(validated: &ValidationResult, trace: &[TraceStep]) {
     if let Some(first) = &validated.first {
         let steps: Vec<&str> = trace.iter().map(|taken| taken.sentence.as_str()).collect();
         panic!("{first:?}\n{}", steps.join("\n"));
@@ -349,7 +349,7 @@ fn explained(validated: &ValidationResult, trace: &[TraceStep]) {
 
 /// Every transition within small bounds is explained, and together they take every action.
 #[test]
-fn what_the_model_does_is_explained_and_takes_every_action() {
+fn model_traces_validate_and_cover_every_action() {
     let mut taken = BTreeSet::new();
     for (layer, terms, entries) in [
         (Layer::Basic, 3, 3),
@@ -366,10 +366,10 @@ fn what_the_model_does_is_explained_and_takes_every_action() {
         for trace in cover(&settings).expect("within range").ways {
             let recording = Recording::of(&settings, &trace);
             let validated = recording.validated();
-            explained(&validated, &trace);
+            assert_explained(&validated, &trace);
             assert_eq!(validated.perhaps, 0, "a crash keeps nothing here");
             taken.extend(validated.actions.into_keys());
-            explained(&recording.validated_by_files(), &trace);
+            assert_explained(&recording.validated_by_files(), &trace);
         }
     }
     assert_eq!(taken, BTreeSet::from(Action::ALL));
@@ -391,7 +391,7 @@ fn unexplained(defect: Defect) -> Unexplained {
 }
 
 #[test]
-fn each_mistake_in_the_protocol_is_named_where_it_is_made() {
+fn validation_locates_each_planted_defect() {
     let named = Defect::ALL.map(|defect| {
         let Unexplained {
             node, said, expected, ..

@@ -21,7 +21,7 @@ fn explored(settings: &Settings) -> SearchResult {
 
 /// If a number changes, the model has changed.
 #[test]
-fn each_layer_holds_within_small_bounds_and_has_as_many_states_as_ever() {
+fn each_layer_is_safe_and_has_expected_state_count() {
     let pinned = [
         (Layer::Basic, 4, 4, 47_895),
         (Layer::Core, 3, 2, 61_755),
@@ -51,7 +51,7 @@ fn canonical(settings: &Settings, state: &State) -> String {
 
 /// Returns every state with its own names, and every pair of states that a step connects, with usual names: by a search
 /// that remembers whole states.
-fn by_slow_twin(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 2]>) {
+fn explore_naively(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 2]>) {
     let mut seen = BTreeSet::new();
     let mut pairs = BTreeSet::new();
     let mut waiting = vec![settings.founded()];
@@ -71,20 +71,20 @@ fn by_slow_twin(settings: &Settings) -> (BTreeSet<String>, BTreeSet<[String; 2]>
 }
 
 #[test]
-fn the_search_finds_what_a_slow_twin_finds() {
+fn search_agrees_with_naive_exploration() {
     let settings = Settings {
         terms: 2,
         entries: 2,
         ..Layer::Basic.settings()
     };
-    let (seen, pairs) = by_slow_twin(&settings);
+    let (seen, pairs) = explore_naively(&settings);
     let distinct: BTreeSet<&String> = pairs.iter().flatten().collect();
     assert!(distinct.len() < seen.len() / 4, "{} of {}", distinct.len(), seen.len());
     assert_eq!(explored(&settings).progress.distinct, distinct.len() as u64);
 }
 
 #[test]
-fn the_traces_for_the_store_take_every_transition() {
+fn replay_traces_cover_every_transition() {
     let settings = Settings {
         terms: 2,
         entries: 2,
@@ -99,12 +99,12 @@ fn the_traces_for_the_store_take_every_transition() {
             before = after;
         }
     }
-    assert_eq!(taken, by_slow_twin(&settings).1);
+    assert_eq!(taken, explore_naively(&settings).1);
 }
 
 /// Without pre-vote more elections are possible, and no fewer.
 #[test]
-fn an_election_without_pre_vote_is_as_safe() {
+fn invariants_hold_without_pre_vote() {
     let with = Settings {
         terms: 3,
         entries: 2,
@@ -118,13 +118,13 @@ fn an_election_without_pre_vote_is_as_safe() {
 }
 
 #[test]
-fn a_search_that_is_stopped_says_so() {
+fn stopped_search_is_reported_incomplete() {
     let explored = explore(&Layer::Core.settings(), SEARCH, |_| false).expect("within range");
     assert!(!explored.is_complete && explored.violations.is_empty());
 }
 
 #[test]
-fn bounds_that_the_model_has_no_room_for_are_refused() {
+fn rejects_bounds_beyond_model_capacity() {
     let refused = |settings: Settings| settings.check().expect_err("refused").to_string();
     let basic = Layer::Basic.settings();
     assert_eq!(
@@ -148,7 +148,7 @@ fn bounds_that_the_model_has_no_room_for_are_refused() {
 }
 
 #[test]
-fn random_traces_go_far_without_a_violation_and_are_repeated_by_their_seed() {
+fn random_walks_are_safe_and_deterministic() {
     let settings = Settings {
         terms: 7,
         entries: 7,
@@ -163,7 +163,7 @@ fn random_traces_go_far_without_a_violation_and_are_repeated_by_their_seed() {
 
 /// Following the steps of a counterexample leads to the state in which the search ended.
 #[test]
-fn a_counterexample_can_be_followed() {
+fn counterexample_can_be_replayed() {
     let defect = tribunal_exploration::Defect::OlderTermByCount;
     let settings = defect.settings();
     let walked = walk(&settings, 1, 100, |walked| walked.ways < 1_000_000).expect("within range");
@@ -176,7 +176,7 @@ fn a_counterexample_can_be_followed() {
 /// The Explorer identifies a state by the indexes of the steps that lead there, among those that are possible each
 /// time.
 #[test]
-fn a_trace_has_a_page() {
+fn trace_maps_to_browser_page() {
     let settings = Layer::Basic.settings();
     assert_eq!(page(&settings, 3000, &[]), "http://127.0.0.1:3000/#/steps/0");
     let mut steps = Vec::new();

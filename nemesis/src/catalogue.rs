@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_simulation_has_every_kind_but_those_about_programs_and_another_world_none() {
+    fn simulation_supports_all_but_process_only_faults() {
         let processes_only: BTreeSet<FaultKind> = kinds_in("process")
             .difference(&kinds_in("simulation"))
             .copied()

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_is_covered_by_one_fault_that_acted() {
+    fn one_effective_fault_covers_its_kind() {
         let schedule = schedule(&[kill(), kill(), pause()], &[FaultKind::Isolate]);
         let events = [
             event(0, &kill(), NemesisAction::Start, ""),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_never_acted_fails_and_an_error_counts_as_tried() {
+    fn ineffective_kind_fails_coverage_and_errors_count_as_attempts() {
         let events = [
             event(0, &kill(), NemesisAction::Start, ""),
             event(0, &kill(), NemesisAction::Effective, "gone"),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn without_faults_nothing_was_exercised() {
+    fn empty_schedule_is_reported_as_not_exercised() {
         let coverage = Coverage::of(&schedule(&[kill()], &[]), &[]);
         assert_eq!(coverage.not_tried, [FaultKind::Kill], "the run ended before its step");
         assert_eq!(coverage.property().verdict, Outcome::Fail);

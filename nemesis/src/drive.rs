@@ -1,13 +1,23 @@
 //! Applies a schedule to a cluster and records what really happened.
 //!
-//! For each step: resolve its target, start the fault, look for proof of its effect until there is some, and stop it
-//! when its time is over. Every fault that was started is stopped on every path, also when it could not be started
-//! completely and when the run is told to stop early. At the end everything is healed once more. Every call to the
-//! target has a time limit, so a target that hangs cannot hang the run.
+//! The driver is one loop that sleeps until the earliest of three actions is due: starting a step, checking an active
+//! fault for proof of its effect, or stopping a fault. For a step that isolates the leader at 1 s for 2 s:
 //!
-//! Steps overlap only where the schedule lets them. If undoing a step takes too long, the next one waits for it, starts
-//! at once then, keeps at least half of its duration, and otherwise ends as planned. A step that could only start after
-//! the time limit does not start. The target gets one call at a time, however many faults are active.
+//! ```text
+//! time   action                                           recorded
+//! 1.0 s  resolve "the leader" to n2, and start the fault  Start
+//! 1.0 s  check: no traffic has been blocked yet
+//! 1.1 s  check: traffic was blocked, so the checks end    Effective
+//! 3.0 s  stop the fault                                   Stop
+//! ```
+//!
+//! Every fault that was started is stopped, even if it started only in part or the run ends early. At the end, the
+//! whole cluster is healed once more. Every call to the [`Target`] (the cluster under test) has a timeout, so a target
+//! that hangs cannot hang the run.
+//!
+//! Steps overlap only where the schedule says so. If a step is slow to undo, the next one starts late. It then ends as
+//! planned, but keeps at least half of its duration. No step starts after the time limit. The target gets one call at
+//! a time, however many faults are active.
 //!
 //! Two active faults never share a [`Footprint`]: the newer one moves to a free node if its target allows that, and
 //! otherwise the older one ends early. A fault gets no proof while other faults have killed or paused all of its nodes.
@@ -36,7 +46,7 @@ use crate::footprint::Footprint;
 use crate::overlap::can_overlap;
 use crate::placement::{Placement, PlacementError};
 use crate::requests::{FaultRequests, RequestState, RequestedFault};
-use crate::resolve::{View, list, needs_leader, targets_need_leader};
+use crate::resolve::{View, format_nodes, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
 use crate::triggers::{Firing, Triggers};
 
@@ -47,16 +57,16 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Longest time for which a step of the schedule waits for its event.
-const EVENT_WITHIN: Duration = Duration::from_secs(10);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time between two checks for proof: well under the shortest fault, and cheap for the host.
 const PROOF_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time limit for finding the leader. After that the stand-in is used, since the fault must not be late.
-const LEADER_WITHIN: Duration = Duration::from_secs(2);
+/// Timeout for finding the leader. After it, the step's fallback node is used, since the fault must not be late.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time limit for all other calls to the target: far longer than starting a process, shorter than a person's patience.
-const TARGET_WITHIN: Duration = Duration::from_secs(20);
+/// Timeout for all other calls to the target, far longer than a process takes to start.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Results of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,16 +137,17 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
         target,
         recorder,
         steps: schedule.steps.clone(),
-        scheduled: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
-        waits_since: None,
+        scheduled_count: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
+        waiting_since: None,
         timing,
         stop,
         began,
         end: began.saturating_add(time_limit),
-        running: Vec::new(),
+        active: Vec::new(),
         requested: BTreeMap::new(),
         outcomes: BTreeMap::new(),
     };
+
     driver.run().await;
     let healed = driver.heal().await;
     NemesisResult {
@@ -145,6 +156,7 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
     }
 }
 
+/// The state of the nemesis loop. A step's `number` is its index in `steps`; an `index` refers to `active`.
 struct Driver<'a, 't, E, T, R> {
     env: &'a E,
     target: &'a mut T,
@@ -153,22 +165,22 @@ struct Driver<'a, 't, E, T, R> {
     /// The steps of the schedule, followed by those that triggers added.
     steps: Vec<Step>,
     /// Number of steps in the schedule.
-    scheduled: u32,
+    scheduled_count: u32,
     /// The time since which the next step has been waiting for its event.
-    waits_since: Option<Duration>,
+    waiting_since: Option<Duration>,
     timing: Option<&'a mut AdaptiveTiming<'t>>,
     stop: &'a AtomicBool,
     /// The time from which the steps' times count. Waiting for an event moves it.
     began: Duration,
     end: Duration,
     /// Active steps, in order of their start.
-    running: Vec<ActiveStep>,
+    active: Vec<ActiveStep>,
     /// The active steps that were requested, by their numbers.
     requested: BTreeMap<u32, Arc<RequestedFault>>,
     outcomes: BTreeMap<u32, StepOutcome>,
 }
 
-/// An active step.
+/// A step whose fault has been started and not yet stopped.
 struct ActiveStep {
     number: u32,
     nodes: Vec<NodeId>,
@@ -183,36 +195,45 @@ struct ActiveStep {
     next_check: Duration,
 }
 
-/// The next action.
+/// An action of the nemesis loop.
 enum NextAction {
+    /// Starts the step with this number.
     Start(u32),
-    /// Check for proof; the number is an index in `running`, as for `Stop`.
+    /// Checks for proof that the active step at this index has taken effect.
     CheckEffect(usize),
+    /// Stops the active step at this index.
     Stop(usize),
 }
 
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+    /// Runs the nemesis loop, and then undoes the faults that are still active.
     async fn run(&mut self) {
-        let count = self.scheduled;
-        let mut started = 0;
-        self.notify(|triggers| triggers.open(self.end.saturating_sub(self.began)));
+        let mut next_step = 0;
+        self.notify_triggers(|triggers| triggers.open(self.end.saturating_sub(self.began)));
+
         loop {
-            let next = self.next(started, count);
-            let until = self.triggers.as_ref().map(|_| self.end);
-            let Some(moment) = next.as_ref().map(|(moment, _)| *moment).or(until) else {
+            // A trigger can fire after the last scheduled step, so with triggers the loop runs until the time limit.
+            let next = self.next_action(next_step);
+            let triggers_end = self.triggers.as_ref().map(|_| self.end);
+            let Some(moment) = next.as_ref().map(|(moment, _)| *moment).or(triggers_end) else {
                 break;
             };
+
             let firing = self.sleep_until(moment).await;
-            if self.stopped() {
+            if self.is_run_over() {
                 break;
             }
+
+            // A firing goes before a request, because it has been taken from the triggers and must be handled now.
             if firing.is_none()
                 && let Some(request) = self.requests().and_then(FaultRequests::take)
             {
-                self.serve(request).await;
+                self.handle_request(request).await;
                 continue;
             }
+
             match (firing, next.map(|(_, next)| next)) {
+                // A trigger with its own fault has fired.
                 (
                     Some(Firing {
                         fault: Some(fault),
@@ -220,16 +241,19 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                         target,
                     }),
                     _,
-                ) => self.add(fault, node, target).await,
+                ) => self.start_triggered(fault, node, target).await,
+                // The next scheduled step was waiting for this event.
                 (Some(Firing { fault: None, node, .. }), _) => {
-                    self.end_wait();
-                    self.start(started, Some(node)).await;
-                    started += 1;
+                    self.end_event_wait();
+                    self.start_scheduled(next_step, Some(node)).await;
+                    next_step += 1;
                 }
                 (None, Some(NextAction::Start(number))) => {
                     self.await_recovery(number).await;
-                    if self.timing.is_none() || !self.stopped() {
-                        started += u32::from(self.start_or_wait(number).await);
+                    // The run may have been stopped during the wait for recovery.
+                    let was_stopped = self.timing.is_some() && self.is_run_over();
+                    if !was_stopped && self.start_or_wait(number).await {
+                        next_step += 1;
                     }
                 }
                 (None, Some(NextAction::CheckEffect(index))) => self.check_effect(index).await,
@@ -237,40 +261,43 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 (None, None) => {}
             }
         }
-        self.notify(|triggers| triggers.close());
-        while !self.running.is_empty() {
-            self.finish(0).await;
+
+        // However the loop ended, every active fault is undone and every scheduled step gets an outcome.
+        self.notify_triggers(|triggers| triggers.close());
+        while !self.active.is_empty() {
+            self.finish_step(0).await;
         }
-        for number in started..count {
+        for number in next_step..self.scheduled_count {
             let detail = "the run ended before its turn".to_owned();
-            self.outcome(number, Vec::new(), StepEnd::NotStarted, detail);
+            self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
         }
     }
 
-    /// Returns the earliest action and its time. At the same time, stops come before checks, and these before starts.
-    fn next(&self, started: u32, count: u32) -> Option<(Duration, NextAction)> {
-        let stop = self.running.iter().enumerate();
-        let stop = stop.map(|(index, running)| (running.ends, 0, NextAction::Stop(index)));
-        let check = self.running.iter().enumerate();
-        let check = check
-            .filter(|(_, running)| matches!(running.effect, Effect::NotYet(_)) && running.next_check < running.ends);
-        let check = check.map(|(index, running)| (running.next_check, 1, NextAction::CheckEffect(index)));
-        let start = (started < count)
-            .then(|| self.planned(started))
+    /// Returns the earliest action and its time. In a tie, stops come first, then checks, then starts.
+    fn next_action(&self, next_step: u32) -> Option<(Duration, NextAction)> {
+        let active_steps = || self.active.iter().enumerate();
+        let stops = active_steps().map(|(index, active)| (active.ends, NextAction::Stop(index)));
+        let checks = active_steps()
+            .filter(|(_, active)| matches!(active.effect, Effect::NotYet(_)) && active.next_check < active.ends)
+            .map(|(index, active)| (active.next_check, NextAction::CheckEffect(index)));
+
+        // A step waits for every active step that was planned to end before it, so that delays add no overlap.
+        let start = (next_step < self.scheduled_count)
+            .then(|| self.planned_interval(next_step))
             .filter(|(starts, _)| {
-                self.running
+                self.active
                     .iter()
-                    .all(|running| self.planned(running.number).1 > *starts)
+                    .all(|active| self.planned_interval(active.number).1 > *starts)
             })
-            .map(|(starts, _)| self.waits_since.map_or(starts, |since| since + EVENT_WITHIN))
-            .map(|moment| (moment, 2, NextAction::Start(started)));
-        let all = stop.chain(check).chain(start);
-        all.min_by_key(|(moment, rank, _)| (*moment, *rank))
-            .map(|(moment, _, next)| (moment, next))
+            .map(|(starts, _)| self.waiting_since.map_or(starts, |since| since + EVENT_TIMEOUT))
+            .map(|moment| (moment, NextAction::Start(next_step)));
+
+        // `min_by_key` returns the first of several equal elements.
+        stops.chain(checks).chain(start).min_by_key(|(moment, _)| *moment)
     }
 
     /// Returns the planned start and end of a step.
-    fn planned(&self, number: u32) -> (Duration, Duration) {
+    fn planned_interval(&self, number: u32) -> (Duration, Duration) {
         let step = self.step(number);
         let starts = self.began.saturating_add(Duration::from_millis(step.at_ms));
         (starts, starts.saturating_add(Duration::from_millis(step.duration_ms)))
@@ -280,7 +307,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         &self.steps[number as usize]
     }
 
-    fn notify(&self, call: impl FnOnce(&dyn Triggers)) {
+    fn notify_triggers(&self, call: impl FnOnce(&dyn Triggers)) {
         if let Some(triggers) = &self.triggers {
             call(&**triggers);
         }
@@ -288,42 +315,45 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Handles a step whose time has come. Returns false if it begins to wait for an event.
     async fn start_or_wait(&mut self, number: u32) -> bool {
-        if self.end_wait() {
-            self.notify(|triggers| _ = triggers.wait_for(None));
-            let detail = format!("its event did not occur within {} s", EVENT_WITHIN.as_secs());
-            self.outcome(number, Vec::new(), StepEnd::NotStarted, detail);
+        if self.end_event_wait() {
+            // A waiting step only becomes due again when its wait has timed out.
+            self.notify_triggers(|triggers| _ = triggers.wait_for(None));
+            let detail = format!("its event did not occur within {} s", EVENT_TIMEOUT.as_secs());
+            self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
         } else if self
             .triggers
             .as_ref()
             .is_some_and(|triggers| triggers.wait_for(Some(self.step(number))))
         {
-            self.waits_since = Some(self.now());
+            self.waiting_since = Some(self.now());
         } else {
-            self.start(number, None).await;
+            self.start_scheduled(number, None).await;
         }
-        self.waits_since.is_none()
+        self.waiting_since.is_none()
     }
 
     /// Delays the schedule by the time that a step has waited. Returns false if none has.
-    fn end_wait(&mut self) -> bool {
-        let waited = self.waits_since.take().map(|since| self.now().saturating_sub(since));
+    fn end_event_wait(&mut self) -> bool {
+        let waited = self.waiting_since.take().map(|since| self.now().saturating_sub(since));
         self.began += waited.unwrap_or_default();
         waited.is_some()
     }
 
     /// Starts the fault of a trigger as a new step, unless another fault is in the way.
-    async fn add(&mut self, (fault, duration_ms): (Fault, u64), node: NodeId, target: Option<Select>) {
+    async fn start_triggered(&mut self, (fault, duration_ms): (Fault, u64), node: NodeId, target: Option<Select>) {
         let at_ms = self.now().saturating_sub(self.began).as_millis() as u64;
         let step = Step {
             at_ms,
             duration_ms,
             fault,
         };
+
         let is_member = self.target.nodes().contains(&node);
         let placed = match &target {
-            Some(select) => self.place_on(&step.fault, select).await,
-            None => self.place(&step, Some(node)).await,
+            Some(select) => self.resolve_selection(&step.fault, select).await,
+            None => self.choose_nodes(&step, Some(node)).await,
         };
+
         // Placement moves a custom fault away from a busy node, but on another node it would miss its event.
         let has_moved = |nodes: &[NodeId]| matches!(&target, Some(Select::Nodes { nodes: aimed }) if aimed != nodes);
         match placed {
@@ -331,46 +361,52 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 self.steps.push(step);
                 self.inject(self.steps.len() as u32 - 1, nodes, true).await;
             }
-            _ => self.notify(|triggers| triggers.skipped()),
+            _ => self.notify_triggers(|triggers| triggers.skipped()),
         }
     }
 
     /// Returns true if a fault can start without ending an active one.
     fn has_room_for(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        let mut active = self
-            .running
+        let all_can_overlap = self
+            .active
             .iter()
-            .map(|running| self.step(running.number).fault.kind());
-        active.all(can_overlap) && self.conflict(&self.target.footprint(fault, nodes)).is_none()
+            .all(|active| can_overlap(self.step(active.number).fault.kind()));
+        all_can_overlap && self.find_conflict(&self.target.footprint(fault, nodes)).is_none()
     }
 
     /// Starts a step of the schedule. `event_node` is the node of the event that it has waited for.
-    async fn start(&mut self, number: u32, event_node: Option<NodeId>) {
+    async fn start_scheduled(&mut self, number: u32, event_node: Option<NodeId>) {
         let step = self.step(number).clone();
-        let nodes = match self.place(&step, event_node).await {
+        let nodes = match self.choose_nodes(&step, event_node).await {
             Ok(nodes) => nodes,
             Err(error) => {
                 let reason = error.to_string();
-                self.notify(|triggers| _ = triggers.wait_for(None));
+                self.notify_triggers(|triggers| _ = triggers.wait_for(None));
                 self.record(number, NemesisAction::Error, &[], &reason);
-                self.outcome(number, Vec::new(), StepEnd::Error, reason);
+                self.set_outcome(number, Vec::new(), StepEnd::Error, reason);
                 return;
             }
         };
+
+        // The schedule has priority: it ends conflicting faults early. A fault that must run alone also ends all
+        // triggered and requested faults.
         let footprint = self.target.footprint(&step.fault, &nodes);
-        let scheduled = self.scheduled;
-        let is_in_the_way = |running: &ActiveStep| {
-            running.footprint.conflicts_with(&footprint)
-                || running.number >= scheduled && !can_overlap(step.fault.kind())
+        let scheduled = self.scheduled_count;
+        let must_end = |active: &ActiveStep| {
+            active.footprint.conflicts_with(&footprint)
+                || (active.number >= scheduled && !can_overlap(step.fault.kind()))
         };
-        while let Some(index) = self.running.iter().position(is_in_the_way) {
-            self.finish(index).await;
+        while let Some(index) = self.active.iter().position(must_end) {
+            self.finish_step(index).await;
         }
+
         self.inject(number, nodes, event_node.is_some()).await;
     }
 
+    /// Starts the fault of a step on `nodes`, and makes the step active if that succeeds.
     async fn inject(&mut self, number: u32, nodes: Vec<NodeId>, is_triggered: bool) {
         let step = self.step(number).clone();
+
         let triggers = self.triggers.clone().filter(|_| is_triggered);
         let mut cause = String::new();
         // The triggers limit this wait.
@@ -381,21 +417,27 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             }
             E::Runtime::sleep(TRIGGER_POLL_INTERVAL).await;
         }
+
         self.record(number, NemesisAction::Start, &nodes, &cause);
-        let lasts = Duration::from_millis(step.duration_ms);
-        let ends = self.planned(number).1.max(self.now().saturating_add(lasts / 2));
-        let started = within::<E, _>(
-            TARGET_WITHIN,
+        // A late step still ends as planned, unless that would leave it less than half of its duration.
+        let duration = Duration::from_millis(step.duration_ms);
+        let ends = self
+            .planned_interval(number)
+            .1
+            .max(self.now().saturating_add(duration / 2));
+        let result = with_timeout::<E, _>(
+            TARGET_TIMEOUT,
             "starting the fault",
             self.target.start(&step.fault, &nodes),
         )
         .await;
         if let Some(triggers) = triggers {
-            triggers.started(started.is_ok());
+            triggers.started(result.is_ok());
         }
-        match started {
+
+        match result {
             Ok(()) => {
-                self.running.push(ActiveStep {
+                self.active.push(ActiveStep {
                     number,
                     footprint: self.target.footprint(&step.fault, &nodes),
                     nodes,
@@ -405,23 +447,24 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     effect: Effect::NotYet(String::new()),
                     next_check: self.now(),
                 });
-                self.check_effect(self.running.len() - 1).await;
+                self.check_effect(self.active.len() - 1).await;
             }
             Err(FaultError(reason)) => {
                 self.record(number, NemesisAction::Error, &nodes, &reason);
-                self.undo(number, &nodes).await;
-                self.outcome(number, nodes, StepEnd::Error, reason);
+                // The fault may have been applied in part.
+                self.undo_fault(number, &nodes).await;
+                self.set_outcome(number, nodes, StepEnd::Error, reason);
             }
         }
     }
 
     /// Returns the nodes that a step hits if it starts now.
-    async fn place(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, PlacementError> {
+    async fn choose_nodes(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, PlacementError> {
         let fault = &step.fault;
         let select = match self.target.retarget(step) {
             Some(Retarget::To(select)) => select,
             Some(Retarget::Triggered) if let Some(node) = event_node => Select::Nodes { nodes: vec![node] },
-            Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_of(&earlier) => Select::Nodes { nodes },
+            Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_hit_by(&earlier) => Select::Nodes { nodes },
             _ if let Fault::Recorded { name } = fault
                 && let Some(nodes) = self.target.choose(name) =>
             {
@@ -429,17 +472,19 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             }
             _ => fault.select().clone(),
         };
-        self.place_on(fault, &select).await
+        self.resolve_selection(fault, &select).await
     }
 
-    async fn place_on(&mut self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
+    /// Resolves `select` against the current members and leader.
+    async fn resolve_selection(&mut self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
         let leader = if targets_need_leader(fault) || needs_leader(select) {
-            E::Runtime::timeout(LEADER_WITHIN, self.target.leader())
+            E::Runtime::timeout(LEADER_TIMEOUT, self.target.leader())
                 .await
                 .unwrap_or(None)
         } else {
             None
         };
+
         let view = View {
             members: self.target.nodes(),
             spares: self.target.spares(),
@@ -449,21 +494,22 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let members = view.members.iter().copied();
         let placement = Placement {
             permitted: members.filter(|node| self.target.may_hit(fault, *node)).collect(),
-            is_busy: &|node| self.conflict(&self.target.footprint(fault, &[node])).is_some(),
+            is_busy: &|node| self.find_conflict(&self.target.footprint(fault, &[node])).is_some(),
             view,
         };
         placement.nodes(fault, select)
     }
 
     /// Returns the nodes that a step hit, or the sender of its link; `None` if it has not started.
-    fn nodes_of(&self, step: &Step) -> Option<Vec<NodeId>> {
-        let active = self.running.iter().map(|running| (running.number, &running.nodes));
+    fn nodes_hit_by(&self, step: &Step) -> Option<Vec<NodeId>> {
+        let active = self.active.iter().map(|active| (active.number, &active.nodes));
         let ended = self
             .outcomes
             .values()
             .rev()
             .map(|outcome| (outcome.step, &outcome.nodes));
         let (_, nodes) = active.chain(ended).find(|(number, _)| self.step(*number) == step)?;
+
         let count = match step.fault {
             Fault::DirectedLink { .. } => 1,
             _ => nodes.len(),
@@ -472,46 +518,53 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     /// Returns the index of an active step that cannot continue beside a fault with this footprint.
-    fn conflict(&self, footprint: &Footprint) -> Option<usize> {
-        let mut active = self.running.iter();
-        active.position(|running| running.footprint.conflicts_with(footprint))
+    fn find_conflict(&self, footprint: &Footprint) -> Option<usize> {
+        self.active
+            .iter()
+            .position(|active| active.footprint.conflicts_with(footprint))
     }
 
     /// Checks for proof once.
     async fn check_effect(&mut self, index: usize) {
-        let running = &self.running[index];
-        let fault = &self.steps[running.number as usize].fault;
-        let others = self.running.iter().filter(|other| other.number != running.number);
-        let effect = if running.footprint.is_masked_by(others.map(|other| &other.footprint)) {
-            Effect::NotYet(format!("another fault killed or paused {}", list(&running.nodes)))
+        let active = &self.active[index];
+        let fault = &self.steps[active.number as usize].fault;
+        let others = self.active.iter().filter(|other| other.number != active.number);
+        let effect = if active.footprint.is_masked_by(others.map(|other| &other.footprint)) {
+            Effect::NotYet(format!(
+                "another fault killed or paused {}",
+                format_nodes(&active.nodes)
+            ))
         } else {
-            let answered = E::Runtime::timeout(TARGET_WITHIN, self.target.effect(fault, &running.nodes)).await;
-            answered.unwrap_or_else(|_| Effect::NotYet(too_long("looking for proof", TARGET_WITHIN)))
+            let response = E::Runtime::timeout(TARGET_TIMEOUT, self.target.effect(fault, &active.nodes)).await;
+            response.unwrap_or_else(|_| Effect::NotYet(timeout_message("looking for proof", TARGET_TIMEOUT)))
         };
+
         let effect = match effect {
-            Effect::Proved(proof) if !running.cause.is_empty() => Effect::Proved(format!("{}: {proof}", running.cause)),
+            Effect::Proved(proof) if !active.cause.is_empty() => Effect::Proved(format!("{}: {proof}", active.cause)),
             effect => effect,
         };
         if let Effect::Proved(proof) = &effect {
-            self.record(running.number, NemesisAction::Effective, &running.nodes, proof);
+            self.record(active.number, NemesisAction::Effective, &active.nodes, proof);
         }
-        if let Some(requested) = self.requested.get(&running.number) {
+        if let Some(requested) = self.requested.get(&active.number) {
             requested.set_state(RequestState::Active(effect.clone()));
         }
+
         let next_check = self.now().saturating_add(PROOF_POLL_INTERVAL);
-        let running = &mut self.running[index];
-        running.effect = effect;
-        running.next_check = next_check;
+        let active = &mut self.active[index];
+        active.effect = effect;
+        active.next_check = next_check;
     }
 
-    /// Ends an active step; checks for proof a last time if there is none and its time is over.
-    async fn finish(&mut self, index: usize) {
-        if matches!(self.running[index].effect, Effect::NotYet(_)) && !self.stopped() {
+    /// Ends an active step. If it has no proof yet, checks one last time, unless the run is over.
+    async fn finish_step(&mut self, index: usize) {
+        if matches!(self.active[index].effect, Effect::NotYet(_)) && !self.is_run_over() {
             self.check_effect(index).await;
         }
+
         let ActiveStep {
             number, nodes, effect, ..
-        } = self.running.remove(index);
+        } = self.active.remove(index);
         let (end, detail) = match effect {
             Effect::Proved(proof) => (StepEnd::Effective, proof),
             Effect::NotYet(reason) => {
@@ -519,23 +572,25 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 (StepEnd::NoEffect, reason)
             }
         };
-        self.undo(number, &nodes).await;
-        self.outcome(number, nodes, end, detail);
+
+        self.undo_fault(number, &nodes).await;
+        self.set_outcome(number, nodes, end, detail);
     }
 
     /// Stops the fault; if that fails, undoes everything instead. A recorded error means that an effect may remain.
-    async fn undo(&mut self, number: u32, nodes: &[NodeId]) {
-        let is_triggered = number >= self.scheduled && !self.requested.contains_key(&number);
-        self.notify(|triggers| triggers.ending(nodes, is_triggered));
+    async fn undo_fault(&mut self, number: u32, nodes: &[NodeId]) {
+        let is_triggered = number >= self.scheduled_count && !self.requested.contains_key(&number);
+        self.notify_triggers(|triggers| triggers.ending(nodes, is_triggered));
+
         let fault = &self.steps[number as usize].fault;
-        let stopped = within::<E, _>(TARGET_WITHIN, "stopping the fault", self.target.stop(fault, nodes)).await;
+        let stopped = with_timeout::<E, _>(TARGET_TIMEOUT, "stopping the fault", self.target.stop(fault, nodes)).await;
         let detail = match stopped {
             Ok(()) => String::new(),
             Err(FaultError(reason)) => {
                 let healed = self.heal().await;
                 let reason = match healed {
                     Ok(()) => format!("{reason}; everything was healed instead"),
-                    Err(FaultError(worse)) => format!("{reason}; healing failed too: {worse}"),
+                    Err(FaultError(heal_error)) => format!("{reason}; healing failed too: {heal_error}"),
                 };
                 self.record(number, NemesisAction::Error, nodes, &reason);
                 reason
@@ -546,14 +601,15 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Undoes everything, and gives the cluster time to settle.
     async fn heal(&mut self) -> Result<(), FaultError> {
-        let limit = TARGET_WITHIN.saturating_add(self.target.settles_within());
-        within::<E, _>(limit, "healing", self.target.heal()).await
+        let limit = TARGET_TIMEOUT.saturating_add(self.target.settles_within());
+        with_timeout::<E, _>(limit, "healing", self.target.heal()).await
     }
 
-    fn outcome(&mut self, number: u32, nodes: Vec<NodeId>, end: StepEnd, detail: String) {
+    fn set_outcome(&mut self, number: u32, nodes: Vec<NodeId>, end: StepEnd, detail: String) {
         if let Some(requested) = self.requested.remove(&number) {
             requested.set_state(RequestState::Ended(detail.clone()));
         }
+
         let outcome = StepOutcome {
             step: number,
             kind: self.step(number).fault.kind(),
@@ -574,7 +630,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     /// Returns true if the run is over.
-    fn stopped(&self) -> bool {
+    fn is_run_over(&self) -> bool {
         self.stop.load(Ordering::Relaxed) || self.now() >= self.end
     }
 
@@ -586,30 +642,31 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         } else {
             STOP_POLL_INTERVAL
         };
-        while !self.stopped() {
+
+        while !self.is_run_over() {
             let firing = self.triggers.as_ref().and_then(|triggers| triggers.fired());
-            let left = moment.saturating_sub(self.now());
-            if firing.is_some() || left.is_zero() || self.requests().is_some_and(|requests| !requests.is_empty()) {
+            let remaining = moment.saturating_sub(self.now());
+            if firing.is_some() || remaining.is_zero() || self.requests().is_some_and(|requests| !requests.is_empty()) {
                 return firing;
             }
-            E::Runtime::sleep(left.min(interval)).await;
+            E::Runtime::sleep(remaining.min(interval)).await;
         }
         None
     }
 }
 
 /// Waits for `action`, but no longer than `limit`.
-async fn within<E: Env, F: Future<Output = Result<(), FaultError>> + Send>(
+async fn with_timeout<E: Env, F: Future<Output = Result<(), FaultError>> + Send>(
     limit: Duration,
     what: &str,
     action: F,
 ) -> Result<(), FaultError> {
     match E::Runtime::timeout(limit, action).await {
         Ok(result) => result,
-        Err(_) => Err(FaultError(too_long(what, limit))),
+        Err(_) => Err(FaultError(timeout_message(what, limit))),
     }
 }
 
-fn too_long(what: &str, limit: Duration) -> String {
+fn timeout_message(what: &str, limit: Duration) -> String {
     format!("{what} took longer than {} s", limit.as_secs())
 }

@@ -43,7 +43,7 @@ impl FromStr for Exclusion {
             "all" => ExcludedTarget::All,
             "majority" => ExcludedTarget::Majority,
             "leader" => ExcludedTarget::Leader,
-            other => ExcludedTarget::Node(node_named(other).ok_or_else(|| {
+            other => ExcludedTarget::Node(parse_node_name(other).ok_or_else(|| {
                 format!(
                     "cannot exclude {other:?}; expected all, majority, leader or a node, as in \"kill:all\" or \"n1\""
                 )
@@ -54,7 +54,7 @@ impl FromStr for Exclusion {
 }
 
 /// Parses the name of a node, such as `n2`.
-pub(crate) fn node_named(text: &str) -> Option<NodeId> {
+pub(crate) fn parse_node_name(text: &str) -> Option<NodeId> {
     let number = text.strip_prefix('n')?.parse().ok()?;
     (number > 0).then_some(NodeId(number))
 }

@@ -109,7 +109,7 @@ mod tests {
     use crate::catalogue::kinds_in;
 
     #[test]
-    fn kinds_and_groups_may_be_mixed() {
+    fn parses_mixed_fault_kinds_and_groups() {
         let kinds = |text| parse_kinds(text, &kinds_in("process")).expect("known names");
         assert_eq!(kinds("all"), kinds_in("process"));
         assert_eq!(kinds("none"), BTreeSet::new());
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_gets_a_remedy() {
+    fn unknown_fault_name_error_suggests_fix() {
         let error = |text| {
             parse_kinds(text, &kinds_in("process"))
                 .expect_err("not a list of faults")

@@ -10,12 +10,11 @@
 //! its own and resolves its own nodes, so that it can be removed without changing the others.
 #![doc(hidden)]
 
-mod aim;
 pub mod catalogue;
-mod cover;
 pub mod coverage;
 pub mod drive;
 mod exclude;
+mod fault_parameters;
 mod footprint;
 pub mod kinds;
 pub mod links;
@@ -26,6 +25,7 @@ pub mod plan;
 #[doc(hidden)]
 pub mod requests;
 pub mod resolve;
+mod retarget;
 pub mod schedule;
 pub mod script;
 pub mod sequence;
@@ -33,7 +33,6 @@ pub mod target;
 pub mod triggers;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
-pub use cover::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use coverage::{Coverage, KindCoverage, is_certain};
 #[doc(hidden)]
 pub use drive::Driven;
@@ -44,6 +43,7 @@ pub use kinds::{ParseKinds, parse_kinds};
 pub use overlap::{OVERLAP_MAX, fault_name, make_room_for_overlap, overlap};
 pub use plan::Plan;
 pub use resolve::{ResolveError, View, resolve, targets};
+pub use retarget::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use schedule::{draw, draw_with, together};
 pub use script::Script;
 pub use target::{Effect, FaultError, NemesisRecorder, Retarget, Target};

@@ -13,24 +13,24 @@ pub const CUT: LinkEffect = LinkEffect::Loss { percent: 100 };
 /// Returns the links that `fault` affects when it hits `nodes`, out of `all`; none if it is not a fault of links.
 pub fn pairs(fault: &Fault, nodes: &[NodeId], all: &[NodeId]) -> BTreeSet<Pair> {
     match fault {
-        Fault::Isolate { direction, .. } | Fault::Link { direction, .. } => of_nodes(nodes, *direction, all),
+        Fault::Isolate { direction, .. } | Fault::Link { direction, .. } => links_of_nodes(nodes, *direction, all),
         // Each link is a sender followed by its receiver. A schedule has one, and a custom fault may have several.
         Fault::DirectedLink { .. } => nodes.chunks_exact(2).map(|ends| (ends[0], ends[1])).collect(),
         Fault::Split { .. } => {
             let rest: Vec<NodeId> = all.iter().filter(|node| !nodes.contains(node)).copied().collect();
-            between(nodes, &rest)
+            links_between(nodes, &rest)
         }
         Fault::Bridge { .. } => {
             let others: Vec<NodeId> = all.iter().filter(|node| !nodes.contains(node)).copied().collect();
             let (left, right) = others.split_at(others.len() / 2);
-            between(left, right)
+            links_between(left, right)
         }
-        Fault::Ring { .. } => ring(all),
+        Fault::Ring { .. } => links_outside_ring(all),
         _ => BTreeSet::new(),
     }
 }
 
-fn of_nodes(nodes: &[NodeId], direction: Direction, all: &[NodeId]) -> BTreeSet<Pair> {
+fn links_of_nodes(nodes: &[NodeId], direction: Direction, all: &[NodeId]) -> BTreeSet<Pair> {
     let mut pairs = BTreeSet::new();
     for &node in nodes {
         for &other in all.iter().filter(|other| **other != node) {
@@ -45,14 +45,14 @@ fn of_nodes(nodes: &[NodeId], direction: Direction, all: &[NodeId]) -> BTreeSet<
     pairs
 }
 
-fn between(left: &[NodeId], right: &[NodeId]) -> BTreeSet<Pair> {
+fn links_between(left: &[NodeId], right: &[NodeId]) -> BTreeSet<Pair> {
     left.iter()
         .flat_map(|one| right.iter().flat_map(move |other| [(*one, *other), (*other, *one)]))
         .collect()
 }
 
 /// Returns all links except those between near neighbours, which are a majority together with the node itself.
-fn ring(all: &[NodeId]) -> BTreeSet<Pair> {
+fn links_outside_ring(all: &[NodeId]) -> BTreeSet<Pair> {
     let count = all.len();
     let majority = count / 2 + 1;
     let near = (majority - 1).div_ceil(2);
@@ -78,17 +78,18 @@ mod tests {
         (1..=count).map(NodeId).collect()
     }
 
-    fn heard(pairs: &BTreeSet<Pair>, node: NodeId, all: &[NodeId]) -> BTreeSet<NodeId> {
+    fn reachable_peers(pairs: &BTreeSet<Pair>, node: NodeId, all: &[NodeId]) -> BTreeSet<NodeId> {
         let others = all.iter().filter(|other| !pairs.contains(&(**other, node)));
         others.copied().collect()
     }
 
     #[test]
-    fn in_a_ring_each_node_hears_a_majority_and_no_two_the_same_one() {
+    fn ring_gives_each_node_a_distinct_majority() {
         for count in 4..=9 {
             let all = nodes(count);
-            let pairs = ring(&all);
-            let heard: BTreeSet<BTreeSet<NodeId>> = all.iter().map(|node| heard(&pairs, *node, &all)).collect();
+            let pairs = links_outside_ring(&all);
+            let heard: BTreeSet<BTreeSet<NodeId>> =
+                all.iter().map(|node| reachable_peers(&pairs, *node, &all)).collect();
             assert_eq!(heard.len(), all.len(), "{count} nodes");
             for group in heard {
                 assert!(group.len() > all.len() / 2, "{count} nodes: {group:?}");
@@ -98,13 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_hears_everybody_and_nobody_else_hears_more_than_its_half() {
+    fn only_bridge_node_reaches_both_halves() {
         let all = nodes(5);
         let select = Select::Nodes { nodes: vec![NodeId(3)] };
         let pairs = pairs(&Fault::Bridge { select }, &[NodeId(3)], &all);
-        assert_eq!(heard(&pairs, NodeId(3), &all).len(), 5);
+        assert_eq!(reachable_peers(&pairs, NodeId(3), &all).len(), 5);
         for node in [1, 2, 4, 5] {
-            assert_eq!(heard(&pairs, NodeId(node), &all).len(), 3, "n{node}");
+            assert_eq!(reachable_peers(&pairs, NodeId(node), &all).len(), 3, "n{node}");
         }
     }
 }

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_becomes_five_and_five_become_one() {
+    fn cycle_grows_to_five_members_and_shrinks_to_one() {
         let all = [FaultKind::MemberReplace, FaultKind::MemberGrow, FaultKind::MemberShrink];
         assert_eq!(changes(1, 4, &all, 14), "++=++=--=--++=");
         assert_eq!(changes(3, 2, &all, 9), "++=--=++=");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_for_or_cannot_be_is_not_done() {
+    fn cycle_skips_unrequested_and_impossible_changes() {
         assert_eq!(changes(3, 2, &[FaultKind::MemberReplace], 3), "===");
         assert_eq!(changes(3, 2, &[FaultKind::MemberGrow], 5), "++");
         assert_eq!(changes(5, 0, &[FaultKind::MemberShrink], 5), "--");

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tribunal_history::{Fault, FaultKind, Needs, Schedule, Select, Step};
 
-use crate::aim::draw_fault;
+use crate::fault_parameters::draw_fault;
 use crate::footprint::ResourceKind;
 use crate::plan::{DrawPurpose, Plan};
 use crate::schedule::{TAIL, TRACK_SHIFT, WARM_UP, millis};
@@ -61,7 +61,7 @@ pub fn overlap(schedule: &mut Schedule, plan: &Plan, most: u16) {
         let mut round = vec![first.clone()];
         for track in 1..u32::from(most.min(OVERLAP_MAX)) {
             let label = ((FIRST_TRACK + track) << TRACK_SHIFT) | number;
-            round.extend(draw_companion(plan, &pool, &round, label, limit_ms));
+            round.extend(draw_overlapping_fault(plan, &pool, &round, label, limit_ms));
         }
         schedule.steps.extend(round.into_iter().skip(1));
     }
@@ -75,7 +75,7 @@ pub(crate) fn can_overlap(kind: FaultKind) -> bool {
 }
 
 /// Draws a fault that can be active together with all of `round`, and that ends by `limit_ms`.
-fn draw_companion(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms: u64) -> Option<Step> {
+fn draw_overlapping_fault(plan: &Plan, pool: &[&Fault], round: &[Step], label: u32, limit_ms: u64) -> Option<Step> {
     let first = round.first()?;
     let rng = &mut plan.rng(label, DrawPurpose::Time);
     let at_ms = first.at_ms + first.duration_ms * rng.random_range(20..=50) / 100;
@@ -117,7 +117,7 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
     (has_room && !is_repeated).then(|| {
         let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
         let place = rng.random_range(1..plan.nodes);
-        let otherwise = plan.any_node(rng);
+        let otherwise = plan.random_node(rng);
         crate::resolve::with_select(fault, Select::Follower { place, otherwise })
     })
 }

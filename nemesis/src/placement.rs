@@ -48,7 +48,7 @@ impl Placement<'_> {
             Select::Majority { .. } | Select::All | Select::Spare => false,
         };
         if let (true, [node]) = (is_movable, nodes.as_mut_slice()) {
-            *node = self.free_from(*node, matches!(select, Select::Follower { .. }));
+            *node = self.best_permitted_node(*node, matches!(select, Select::Follower { .. }));
         }
         Ok(nodes)
     }
@@ -74,7 +74,7 @@ impl Placement<'_> {
     }
 
     /// Returns the best permitted node, beginning with `first`.
-    fn free_from(&self, first: NodeId, avoids_leader: bool) -> NodeId {
+    fn best_permitted_node(&self, first: NodeId, avoids_leader: bool) -> NodeId {
         let rank = |node: &NodeId| {
             let is_leader = avoids_leader && self.view.leader == Some(*node);
             (is_leader, (self.is_busy)(*node), *node < first, *node)

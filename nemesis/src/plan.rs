@@ -167,7 +167,7 @@ impl Plan {
         }
     }
 
-    pub(crate) fn any_node(&self, rng: &mut ChaCha8Rng) -> NodeId {
+    pub(crate) fn random_node(&self, rng: &mut ChaCha8Rng) -> NodeId {
         NodeId(rng.random_range(1..=self.hosts()))
     }
 }

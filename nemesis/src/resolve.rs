@@ -144,7 +144,7 @@ pub(crate) fn with_select(mut fault: Fault, target: Select) -> Fault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     /// The schedule names a node that does not exist.
-    #[error("the schedule names {node}, but the nodes are {}", list(.nodes))]
+    #[error("the schedule names {node}, but the nodes are {}", format_nodes(.nodes))]
     NoSuchNode {
         /// The named node.
         node: NodeId,
@@ -158,7 +158,7 @@ pub enum ResolveError {
     #[error("the schedule names no node")]
     Nobody,
     /// The schedule names a link that does not lead from one node to another.
-    #[error("a link leads from one node to another, not from {} to {}", list(.from), list(.to))]
+    #[error("a link leads from one node to another, not from {} to {}", format_nodes(.from), format_nodes(.to))]
     NoLink {
         /// The nodes that send.
         from: Vec<NodeId>,
@@ -168,7 +168,7 @@ pub enum ResolveError {
 }
 
 /// Formats nodes for display: `n1 n2 n3`.
-pub(crate) fn list(nodes: &[NodeId]) -> String {
+pub(crate) fn format_nodes(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_is_the_first_spare_and_a_spare_is_hit_through_the_next_member() {
+    fn new_member_resolves_to_first_spare_and_spare_to_next_member() {
         let mut view = View {
             spares: nodes([3, 5]),
             ..view([1, 2, 4], None)
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_hit_or_its_stand_in() {
+    fn leader_target_resolves_to_leader_or_fallback() {
         let select = Select::Leader { otherwise: NodeId(3) };
         let hit = |leader| resolve(&select, &view(1..=3, leader));
         assert_eq!(hit(Some(NodeId(2))), Ok(nodes([2])));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_named_by_its_distance_from_the_leader() {
+    fn follower_target_resolves_by_offset_from_leader() {
         let hit = |place, leader| {
             let otherwise = NodeId(1);
             resolve(&Select::Follower { place, otherwise }, &view(1..=3, leader))
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_started_last_is_hit_or_its_stand_in() {
+    fn restarted_target_resolves_to_last_started_node_or_fallback() {
         let select = Select::Restarted { otherwise: NodeId(3) };
         let hit = |restarted| {
             let view = View {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_more_than_half_and_holds_the_leader() {
+    fn majority_target_includes_leader() {
         for (count, majority) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (7, 4)] {
             let all = nodes(1..=count);
             for first in &all {
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_for_another_cluster_is_refused() {
+    fn rejects_schedule_for_different_cluster() {
         let select = Select::Nodes { nodes: nodes([2, 7]) };
         let error = resolve(&select, &view(1..=3, None)).expect_err("n7 is not there");
         assert_eq!(error.to_string(), "the schedule names n7, but the nodes are n1 n2 n3");

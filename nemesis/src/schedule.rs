@@ -23,7 +23,7 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tribunal_history::{Fault, FaultKind, Moment, Schedule, Select, Step};
 
-use crate::aim::draw_fault;
+use crate::fault_parameters::draw_fault;
 use crate::membership_cycle::MembershipCycle;
 use crate::plan::{DrawPurpose, Plan};
 
@@ -90,7 +90,7 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
                 None => usize::try_from(card)
                     .ok()
                     .and_then(|card| deck.get(card).copied())
-                    .or_else(|| any_fault(plan, &kinds, names, label)),
+                    .or_else(|| random_fault(plan, &kinds, names, label)),
             };
             let Some(drawn) = drawn else {
                 break 'slots;
@@ -191,7 +191,7 @@ fn feasible_kind(plan: &Plan, kinds: &BTreeSet<FaultKind>, kind: FaultKind, memb
 
 /// Returns a random kind: first the group, then one of its kinds, so that the many kinds of partitions do not crowd out
 /// kills, which alone lose unsynced data. Each named fault is a group.
-fn any_fault<'a>(plan: &Plan, kinds: &BTreeSet<FaultKind>, names: &[&'a str], label: u32) -> Option<SlotFault<'a>> {
+fn random_fault<'a>(plan: &Plan, kinds: &BTreeSet<FaultKind>, names: &[&'a str], label: u32) -> Option<SlotFault<'a>> {
     let rng = &mut plan.rng(label, DrawPurpose::Kind);
     let groups: BTreeSet<&str> = kinds.iter().map(|kind| kind.group()).collect();
     let groups: Vec<&str> = groups.into_iter().collect();
@@ -220,7 +220,7 @@ fn draw_timing(plan: &Plan, fault: &Fault, label: u32, interval: u64) -> (u64, u
         // A new member has to catch up and to become a voter.
         Fault::MemberReplace { .. } | Fault::MemberGrow { .. } | Fault::MemberShrink { .. } => share(STRETCHED_PERCENT),
         Fault::Isolate { .. } | Fault::Split { .. } | Fault::Bridge { .. } | Fault::Ring { .. } => {
-            drawn.max(outlasting_elections(plan).min(share(STRETCHED_PERCENT)))
+            drawn.max(election_allowance_ms(plan).min(share(STRETCHED_PERCENT)))
         }
         _ => drawn,
     };
@@ -228,7 +228,7 @@ fn draw_timing(plan: &Plan, fault: &Fault, label: u32, interval: u64) -> (u64, u
 }
 
 /// Returns two election timeouts plus time to vote, in milliseconds.
-fn outlasting_elections(plan: &Plan) -> u64 {
+fn election_allowance_ms(plan: &Plan) -> u64 {
     millis(plan.election_timeout_max).saturating_mul(5) / 2
 }
 

@@ -153,7 +153,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_same_seed_gives_the_same_rounds_and_they_end_in_time() {
+    fn script_rounds_are_deterministic_and_fit_time_limit() {
         for script in Script::ALL {
             assert_eq!(Script::named(script.name()), Some(script));
             let drawn = script.schedule(7, 3, SECOND, SECOND * 60);
@@ -170,7 +170,7 @@ mod tests {
     /// Under one leader, the late responses are those of one follower, and everything that could tell the old leader of
     /// the new one waits until after them.
     #[test]
-    fn late_acks_arrive_after_the_leader_has_resumed_and_before_news_of_the_next_one() {
+    fn late_acks_reach_resumed_leader_before_it_learns_of_successor() {
         let schedule = Script::LateAcks.schedule(7, 5, SECOND, SECOND * 10);
         let view = View {
             members: (1..=5).map(NodeId).collect(),

@@ -14,8 +14,8 @@ use tribunal_history::{
     Step,
 };
 
-use crate::aim::draw_fault;
-use crate::exclude::node_named;
+use crate::exclude::parse_node_name;
+use crate::fault_parameters::draw_fault;
 use crate::plan::{DrawPurpose, Plan};
 use crate::resolve::with_select;
 use crate::schedule::{STEPS_MAX, TAIL, TRACK_SHIFT, WARM_UP, millis};
@@ -123,7 +123,7 @@ impl FromStr for Role {
             ["step", number] => number.parse().ok().filter(|number| *number > 0).map(Self::Step),
             [] => None,
             names => {
-                let nodes: Option<BTreeSet<NodeId>> = names.iter().map(|name| node_named(name)).collect();
+                let nodes: Option<BTreeSet<NodeId>> = names.iter().map(|name| parse_node_name(name)).collect();
                 nodes.map(|nodes| Self::Nodes(nodes.into_iter().collect()))
             }
         };
@@ -176,7 +176,7 @@ impl SequenceStep {
     pub fn accepts(&self, parameter: &Parameter) -> bool {
         let plan = Plan::new(0, 3, BTreeSet::new(), Duration::ZERO);
         self.kind()
-            .is_some_and(|kind| set(&mut draw_fault(&plan, kind, 0, 0), parameter, NodeId(1)))
+            .is_some_and(|kind| set_parameter(&mut draw_fault(&plan, kind, 0, 0), parameter, NodeId(1)))
     }
 
     /// Returns true if the fault chooses its own target: damage stays on one minority, and a new member is a spare.
@@ -198,14 +198,14 @@ impl SequenceStep {
             *direction = Direction::Both;
         }
         for parameter in &self.parameters {
-            set(&mut fault, parameter, node);
+            set_parameter(&mut fault, parameter, node);
         }
         fault
     }
 }
 
 /// Sets a parameter, and returns false if the fault has no such parameter.
-fn set(fault: &mut Fault, parameter: &Parameter, node: NodeId) -> bool {
+fn set_parameter(fault: &mut Fault, parameter: &Parameter, node: NodeId) -> bool {
     use Parameter::{Bandwidth, By, Delay, Percent, To};
     match (&mut *fault, parameter) {
         (Fault::Link { select, effect, .. }, To(role)) => {
@@ -286,7 +286,7 @@ impl Sequence {
         let mut at_ms = millis(WARM_UP);
         while all.len() + self.steps.len() <= STEPS_MAX as usize {
             let label = (TRACK << TRACK_SHIFT) | all.len() as u32;
-            let round = self.round(plan, label, at_ms);
+            let round = self.draw_round(plan, label, at_ms);
             let ends = round
                 .iter()
                 .map(|(step, ..)| step.at_ms.saturating_add(step.duration_ms));
@@ -307,10 +307,15 @@ impl Sequence {
         drawn
     }
 
-    fn round(&self, plan: &Plan, first_label: u32, begin_ms: u64) -> Vec<(Step, Option<Retarget>, Option<String>)> {
+    fn draw_round(
+        &self,
+        plan: &Plan,
+        first_label: u32,
+        begin_ms: u64,
+    ) -> Vec<(Step, Option<Retarget>, Option<String>)> {
         let mut round: Vec<(Step, Option<Retarget>, Option<String>)> = Vec::new();
         // One stand-in for the whole round, so that `leader` and `follower` differ even if no leader is known.
-        let stand_in = plan.any_node(&mut plan.rng(first_label, DrawPurpose::Restarted));
+        let stand_in = plan.random_node(&mut plan.rng(first_label, DrawPurpose::Restarted));
         let mut previous_end_ms = begin_ms;
         for (label, written) in (first_label..).zip(&self.steps) {
             let rng = &mut plan.rng(label, DrawPurpose::Time);
@@ -327,7 +332,7 @@ impl Sequence {
             let earlier = earlier.map(|(step, ..)| step);
             let select = match (&written.target, earlier.map(|step| &step.fault)) {
                 (_, Some(fault)) if fault.kind() != FaultKind::Recorded => Some(fault.select().clone()),
-                (Some(Role::Random), _) => Some(Role::Random.select(plan.any_node(rng))),
+                (Some(Role::Random), _) => Some(Role::Random.select(plan.random_node(rng))),
                 (role, _) => role.as_ref().map(|role| role.select(stand_in)),
             };
             let retarget = match earlier {

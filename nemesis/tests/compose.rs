@@ -197,7 +197,7 @@ fn faults_on_one_node_collide_unless_the_driver_knows_their_footprints() {
 }
 
 #[test]
-fn a_follower_moves_to_a_free_node_and_a_named_node_is_taken_over() {
+fn conflicting_fault_moves_to_free_follower_or_preempts_named_node() {
     let follower = Select::Follower {
         place: 1,
         otherwise: NodeId(1),
@@ -279,7 +279,7 @@ fn exclusions_limit_how_many_nodes_are_down_at_once() {
 }
 
 #[test]
-fn a_sequence_follows_the_old_leader_and_repeats() {
+fn sequence_targets_old_leader_and_repeats() {
     let step = |fault: &str, target: &str, at_ms| {
         let mut step = SequenceStep::new(fault.to_owned());
         step.target = Some(target.parse().expect("a target"));

@@ -211,7 +211,7 @@ fn ends(driven: &NemesisResult) -> Vec<StepEnd> {
 }
 
 #[test]
-fn steps_are_applied_in_time_with_proof_and_undone() {
+fn steps_start_on_time_are_verified_and_undone() {
     let schedule = schedule(vec![step(1000, 2000, kill_leader()), step(5000, 1000, isolate_one())]);
     let habits = Habits {
         proved_after: Some(Duration::from_millis(250)),
@@ -240,7 +240,7 @@ fn steps_are_applied_in_time_with_proof_and_undone() {
 }
 
 #[test]
-fn a_fault_without_effect_is_recorded_as_one() {
+fn ineffective_fault_is_recorded_as_no_effect() {
     let habits = Habits {
         proved_after: None,
         ..Habits::default()
@@ -262,7 +262,7 @@ fn a_fault_without_effect_is_recorded_as_one() {
 }
 
 #[test]
-fn a_fault_that_cannot_start_is_undone_all_the_same() {
+fn fault_is_undone_after_failed_start() {
     let habits = Habits {
         start_fails: true,
         ..Habits::default()
@@ -295,7 +295,7 @@ fn a_target_that_hangs_does_not_hang_the_run() {
 }
 
 #[test]
-fn what_cannot_be_stopped_is_healed_at_once() {
+fn failed_stop_heals_cluster_immediately() {
     let habits = Habits {
         stop_fails: true,
         ..Habits::default()
@@ -315,7 +315,7 @@ fn what_cannot_be_stopped_is_healed_at_once() {
 }
 
 #[test]
-fn an_early_stop_cuts_the_fault_short_and_undoes_it() {
+fn early_stop_undoes_active_fault() {
     let two = schedule(vec![step(100, 5000, kill_leader()), step(6000, 1000, isolate_one())]);
     let (driven, lines) = run(&two, Habits::default(), Some(Duration::from_millis(1010)));
     assert_eq!(
@@ -330,7 +330,7 @@ fn an_early_stop_cuts_the_fault_short_and_undoes_it() {
 }
 
 #[test]
-fn the_time_limit_ends_a_schedule_that_is_longer() {
+fn time_limit_truncates_longer_schedule() {
     let late = schedule(vec![step(8000, 5000, kill_leader()), step(14_000, 1000, isolate_one())]);
     let (driven, lines) = run(&late, Habits::default(), None);
     assert_eq!(lines.last().map(String::as_str), Some("10000 heal"));
@@ -338,7 +338,7 @@ fn the_time_limit_ends_a_schedule_that_is_longer() {
 }
 
 #[test]
-fn a_step_that_is_late_keeps_half_of_its_duration() {
+fn late_step_keeps_half_its_duration() {
     let habits = Habits {
         stop_takes: Duration::from_secs(3),
         ..Habits::default()
@@ -354,7 +354,7 @@ fn a_step_that_is_late_keeps_half_of_its_duration() {
 }
 
 #[test]
-fn steps_that_overlap_are_in_force_together_and_each_ends_in_its_own_time() {
+fn overlapping_steps_run_together_and_end_independently() {
     let pause = Fault::Pause { select: Select::All };
     let three = schedule(vec![
         step(1000, 4000, kill_leader()),
@@ -391,7 +391,7 @@ fn steps_that_overlap_are_in_force_together_and_each_ends_in_its_own_time() {
 }
 
 #[test]
-fn an_early_stop_undoes_everything_that_is_in_force() {
+fn early_stop_undoes_all_overlapping_faults() {
     let two = schedule(vec![step(100, 5000, kill_leader()), step(200, 6000, isolate_one())]);
     let habits = Habits {
         at_a_time: 2,
@@ -415,7 +415,7 @@ fn an_early_stop_undoes_everything_that_is_in_force() {
 }
 
 #[test]
-fn an_unknown_or_slow_leader_has_a_stand_in() {
+fn uses_fallback_node_when_leader_lookup_fails_or_times_out() {
     let one = schedule(vec![step(100, 500, kill_leader())]);
     let unknown = Habits {
         leader: None,
@@ -432,7 +432,7 @@ fn an_unknown_or_slow_leader_has_a_stand_in() {
 }
 
 #[test]
-fn a_schedule_for_another_cluster_is_an_error_and_touches_nothing() {
+fn schedule_for_different_cluster_fails_without_injecting() {
     let stranger = Fault::Pause {
         select: Select::Nodes { nodes: vec![NodeId(9)] },
     };
@@ -448,7 +448,7 @@ fn a_schedule_for_another_cluster_is_an_error_and_touches_nothing() {
 }
 
 #[test]
-fn healing_that_hangs_is_given_up_and_told() {
+fn hung_heal_times_out_with_error() {
     let schedule = schedule(vec![step(100, 500, kill_leader())]);
     let habits = Habits {
         heal_hangs: true,
@@ -462,7 +462,7 @@ fn healing_that_hangs_is_given_up_and_told() {
 }
 
 #[test]
-fn drawn_schedules_run_as_they_are_written() {
+fn generated_schedules_run_as_planned() {
     for seed in 0..20 {
         let tracks = 1 + u16::try_from(seed % 3).expect("small");
         // The target has no spare nodes.

@@ -8,7 +8,7 @@ use tribunal_history::{Direction, DiskEffect, Fault, FaultKind, LinkEffect, Node
 use tribunal_nemesis::{Plan, View, draw, kinds_in, parse_kinds, resolve, together};
 
 /// The kinds that a run with processes has by default.
-fn usual() -> BTreeSet<FaultKind> {
+fn usual_kinds() -> BTreeSet<FaultKind> {
     parse_kinds(
         "kill,pause,isolate,isolate-inbound,isolate-outbound",
         &kinds_in("process"),
@@ -16,12 +16,12 @@ fn usual() -> BTreeSet<FaultKind> {
     .expect("its groups")
 }
 
-fn all(seed: u64, nodes: u16, seconds: u64) -> Plan {
-    Plan::new(seed, nodes, usual(), Duration::from_secs(seconds))
+fn usual_plan(seed: u64, nodes: u16, seconds: u64) -> Plan {
+    Plan::new(seed, nodes, usual_kinds(), Duration::from_secs(seconds))
 }
 
 /// A plan with everything that a simulated run may have: every kind, several at a time.
-fn everything(seed: u64, nodes: u16, seconds: u64) -> Plan {
+fn plan_with_every_kind(seed: u64, nodes: u16, seconds: u64) -> Plan {
     Plan {
         spares: 2,
         points: ["log.append".to_owned(), "snapshot.save".to_owned()].into(),
@@ -31,7 +31,7 @@ fn everything(seed: u64, nodes: u16, seconds: u64) -> Plan {
     }
 }
 
-fn counts(schedule: &Schedule) -> BTreeMap<FaultKind, usize> {
+fn counts_by_kind(schedule: &Schedule) -> BTreeMap<FaultKind, usize> {
     let mut counts = BTreeMap::new();
     for step in &schedule.steps {
         *counts.entry(step.fault.kind()).or_default() += 1;
@@ -41,8 +41,8 @@ fn counts(schedule: &Schedule) -> BTreeMap<FaultKind, usize> {
 
 /// A schedule is part of a run's identity: if this fails after an update of a library, old seeds mean other runs.
 #[test]
-fn a_seed_means_this_schedule() {
-    let lines: Vec<String> = draw(&all(7, 3, 20))
+fn fixed_seed_gives_golden_schedule() {
+    let lines: Vec<String> = draw(&usual_plan(7, 3, 20))
         .steps
         .iter()
         .map(|step| format!("{} +{} {}", step.at_ms, step.duration_ms, step.fault))
@@ -60,21 +60,25 @@ fn a_seed_means_this_schedule() {
 }
 
 #[test]
-fn the_same_plan_gives_the_same_bytes_and_another_seed_others() {
+fn plan_and_seed_determine_schedule() {
     for seed in 0..50 {
-        let bytes = draw(&all(seed, 3, 60)).to_json();
-        assert_eq!(bytes, draw(&all(seed, 3, 60)).to_json());
-        assert_ne!(bytes, draw(&all(seed + 1, 3, 60)).to_json());
+        let bytes = draw(&usual_plan(seed, 3, 60)).to_json();
+        assert_eq!(bytes, draw(&usual_plan(seed, 3, 60)).to_json());
+        assert_ne!(bytes, draw(&usual_plan(seed + 1, 3, 60)).to_json());
     }
 }
 
 #[test]
-fn every_kind_has_its_turn_in_twenty_seconds() {
+fn every_fault_kind_is_scheduled_within_twenty_seconds() {
     for nodes in [2, 3, 5] {
         for seed in 0..200 {
-            let schedule = draw(&all(seed, nodes, 20));
-            let counts = counts(&schedule);
-            assert_eq!(counts.len(), usual().len(), "seed {seed}, {nodes} nodes: {counts:?}");
+            let schedule = draw(&usual_plan(seed, nodes, 20));
+            let counts = counts_by_kind(&schedule);
+            assert_eq!(
+                counts.len(),
+                usual_kinds().len(),
+                "seed {seed}, {nodes} nodes: {counts:?}"
+            );
             assert!(schedule.not_tried.is_empty());
         }
     }
@@ -82,11 +86,11 @@ fn every_kind_has_its_turn_in_twenty_seconds() {
 
 /// One member becomes five and five become one, while the other faults are drawn independently.
 #[test]
-fn members_go_up_and_down_beside_the_other_faults() {
+fn membership_grows_and_shrinks_alongside_other_faults() {
     let others = Plan {
         spares: 4,
         aims_at_spares: true,
-        ..all(5, 1, 60)
+        ..usual_plan(5, 1, 60)
     };
     let changes = Plan {
         kinds: parse_kinds("membership", &kinds_in("process")).expect("a group"),
@@ -111,17 +115,17 @@ fn members_go_up_and_down_beside_the_other_faults() {
     apart.steps.retain(|step| both.steps.contains(step));
     assert_eq!(apart, draw(&others), "what is drawn for the others does not change");
     assert!(
-        counts(&apart).contains_key(&FaultKind::Isolate),
+        counts_by_kind(&apart).contains_key(&FaultKind::Isolate),
         "there will be somebody to be cut off from"
     );
 }
 
 #[test]
-fn a_single_node_is_killed_and_paused_and_its_isolations_are_not_tried() {
+fn single_node_gets_kills_and_pauses_but_no_isolation() {
     for seed in 0..50 {
-        let schedule = draw(&all(seed, 1, 30));
+        let schedule = draw(&usual_plan(seed, 1, 30));
         assert_eq!(
-            counts(&schedule).into_keys().collect::<Vec<_>>(),
+            counts_by_kind(&schedule).into_keys().collect::<Vec<_>>(),
             [FaultKind::Kill, FaultKind::Pause]
         );
         assert_eq!(
@@ -140,10 +144,10 @@ fn a_single_node_is_killed_and_paused_and_its_isolations_are_not_tried() {
 
 /// A crash at a point waits while all nodes are up, so it is not an outage, even if it waits on all of them.
 #[test]
-fn a_crash_at_a_point_has_as_much_time_on_all_nodes_as_on_one() {
+fn crash_point_lasts_at_least_half_an_interval_even_on_all_nodes() {
     let mut on_all = 0;
     for seed in 0..50 {
-        let plan = everything(seed, 3, 60);
+        let plan = plan_with_every_kind(seed, 3, 60);
         let interval = u64::try_from(plan.interval().as_millis()).expect("a short time");
         for step in draw(&plan).steps {
             if step.fault.kind() == FaultKind::CrashAtPoint {
@@ -162,7 +166,7 @@ fn the_first_bridge_on_processes_is_a_follower_and_later_ones_may_be_the_leader(
         let schedule = draw(&Plan {
             kinds: [FaultKind::Bridge].into(),
             aims_at_single_links: true,
-            ..all(seed, 3, 20)
+            ..usual_plan(seed, 3, 20)
         });
         let mut bridges = schedule.steps.iter().map(|step| step.fault.select().clone());
         assert!(matches!(bridges.next(), Some(Select::Follower { .. })), "seed {seed}");
@@ -172,9 +176,9 @@ fn the_first_bridge_on_processes_is_a_follower_and_later_ones_may_be_the_leader(
 }
 
 #[test]
-fn the_first_isolation_is_the_leaders_and_outlasts_its_election() {
+fn first_isolation_targets_leader_and_outlasts_election() {
     for seed in 0..100 {
-        let schedule = draw(&all(seed, 3, 20));
+        let schedule = draw(&usual_plan(seed, 3, 20));
         let isolation = schedule
             .steps
             .iter()
@@ -198,7 +202,7 @@ fn the_first_isolation_is_the_leaders_and_outlasts_its_election() {
 }
 
 #[test]
-fn two_kills_bring_a_majority_down_once_and_four_have_all_shapes() {
+fn two_kills_include_a_majority_and_four_cover_all_target_types() {
     let shape = |select: &Select| match select {
         Select::Nodes { .. } => "one",
         Select::Leader { .. } => "leader",
@@ -235,40 +239,43 @@ fn two_kills_bring_a_majority_down_once_and_four_have_all_shapes() {
 }
 
 #[test]
-fn a_long_run_has_kills_enough() {
+fn long_runs_usually_have_several_kills() {
     let few: Vec<u64> = (0..1000)
-        .filter(|seed| counts(&draw(&all(*seed, 3, 60)))[&FaultKind::Kill] < 2)
+        .filter(|seed| counts_by_kind(&draw(&usual_plan(*seed, 3, 60)))[&FaultKind::Kill] < 2)
         .collect();
     assert!(few.len() < 50, "{} of 1000 runs of 60 s have a single kill", few.len());
 }
 
 #[test]
-fn what_does_not_fit_is_listed() {
-    let schedule = draw(&all(3, 3, 7));
-    let tried: BTreeSet<FaultKind> = counts(&schedule).into_keys().collect();
+fn kinds_that_do_not_fit_are_listed_as_not_tried() {
+    let schedule = draw(&usual_plan(3, 3, 7));
+    let tried: BTreeSet<FaultKind> = counts_by_kind(&schedule).into_keys().collect();
     assert_eq!(
         tried.len(),
         2,
         "one fault each two seconds between the first second and the last"
     );
-    assert_eq!(schedule.not_tried.len(), usual().len() - tried.len());
+    assert_eq!(schedule.not_tried.len(), usual_kinds().len() - tried.len());
 
-    let schedule = draw(&all(3, 3, 2));
-    assert_eq!((schedule.steps.len(), schedule.not_tried.len()), (0, usual().len()));
+    let schedule = draw(&usual_plan(3, 3, 2));
+    assert_eq!(
+        (schedule.steps.len(), schedule.not_tried.len()),
+        (0, usual_kinds().len())
+    );
 }
 
 #[test]
-fn no_kinds_no_steps() {
+fn no_fault_kinds_give_empty_schedule() {
     let schedule = draw(&Plan::new(1, 3, BTreeSet::new(), Duration::from_secs(60)));
     assert_eq!((schedule.steps.len(), schedule.not_tried.len()), (0, 0));
 }
 
 /// The same for the faults of a simulated run.
 #[test]
-fn a_seed_means_this_schedule_with_everything_on() {
+fn fixed_seed_gives_golden_schedule_with_all_faults() {
     let plan = Plan {
         kinds: kinds_in("simulation"),
-        ..everything(7, 5, 30)
+        ..plan_with_every_kind(7, 5, 30)
     };
     let lines: Vec<String> = draw(&plan)
         .steps
@@ -296,14 +303,14 @@ fn a_seed_means_this_schedule_with_everything_on() {
 }
 
 #[test]
-fn every_kind_has_its_turn_in_a_simulated_minute() {
+fn every_fault_kind_is_scheduled_within_a_simulated_minute() {
     for nodes in [5, 7] {
         for seed in 0..100 {
             let plan = Plan {
                 kinds: kinds_in("simulation"),
-                ..everything(seed, nodes, 60)
+                ..plan_with_every_kind(seed, nodes, 60)
             };
-            let kinds: BTreeSet<FaultKind> = counts(&draw(&plan)).into_keys().collect();
+            let kinds: BTreeSet<FaultKind> = counts_by_kind(&draw(&plan)).into_keys().collect();
             let missing: Vec<FaultKind> = plan.kinds.difference(&kinds).copied().collect();
             // Adding and removing a member may replace each other where one of them is impossible.
             let is_change = |kind: &FaultKind| matches!(kind, FaultKind::MemberGrow | FaultKind::MemberShrink);
@@ -314,10 +321,10 @@ fn every_kind_has_its_turn_in_a_simulated_minute() {
 
 /// Disks that lose or change durable data are always in the same minority.
 #[test]
-fn promises_are_lost_in_a_minority_only() {
+fn durable_data_is_damaged_only_on_a_minority() {
     for nodes in 1..=7 {
         for seed in 0..50 {
-            let plan = everything(seed, nodes, 120);
+            let plan = plan_with_every_kind(seed, nodes, 120);
             let mut hit: BTreeSet<NodeId> = BTreeSet::new();
             for step in draw(&plan).steps {
                 if let FaultKind::BitRot
@@ -373,12 +380,12 @@ fn members_are_added_and_removed_within_bounds() {
 /// A track is a schedule by itself: another one beside it changes none of its times, and all tracks draw their kinds
 /// from one deck.
 #[test]
-fn tracks_overlap_and_each_by_itself_does_not() {
+fn steps_overlap_across_tracks_but_not_within_one() {
     let mut overlapping = 0;
     for seed in 0..50 {
         let plan = Plan {
             interval: Some(Duration::from_secs(3)),
-            ..everything(seed, 5, 60)
+            ..plan_with_every_kind(seed, 5, 60)
         };
         let steps = draw(&plan).steps;
         assert!(steps.is_sorted_by_key(|step| step.at_ms));
@@ -399,7 +406,7 @@ fn tracks_overlap_and_each_by_itself_does_not() {
 
 proptest! {
     #[test]
-    fn a_simulated_schedule_is_in_order_and_in_time(
+    fn simulated_schedule_is_sorted_and_fits_time_limit(
         seed: u64,
         nodes in 1_u16..=7,
         tracks in 1_u16..=4,
@@ -410,7 +417,7 @@ proptest! {
             tracks,
             spares,
             time_limit: Duration::from_millis(limit_ms),
-            ..everything(seed, nodes, 1)
+            ..plan_with_every_kind(seed, nodes, 1)
         };
         let schedule = draw(&plan);
         prop_assert_eq!(&schedule, &draw(&plan));
@@ -433,7 +440,7 @@ proptest! {
     }
 
     #[test]
-    fn every_schedule_is_in_order_in_time_and_in_the_cluster(
+    fn schedules_are_sorted_fit_time_limit_and_target_known_nodes(
         seed: u64,
         nodes in 1_u16..=9,
         kinds in proptest::sample::subsequence(FaultKind::ALL.to_vec(), 0..=FaultKind::ALL.len()),
@@ -478,10 +485,10 @@ proptest! {
 
     /// The first steps of a longer run are those of a shorter one: a run can be extended without becoming another.
     #[test]
-    fn more_time_only_adds_steps(seed: u64, seconds in 3_u64..60) {
+    fn longer_time_limit_only_adds_steps(seed: u64, seconds in 3_u64..60) {
         let fixed = |seconds| Plan {
             interval: Some(Duration::from_secs(3)),
-            ..all(seed, 3, seconds)
+            ..usual_plan(seed, 3, seconds)
         };
         let short = draw(&fixed(seconds));
         let long = draw(&fixed(seconds + 30));

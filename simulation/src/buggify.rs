@@ -11,9 +11,9 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::draw::{chance, nanos};
 use crate::executor::{Kernel, lock};
 use crate::host::{Host, Owner};
+use crate::random::{chance, nanos};
 
 /// Probabilities of named fault points.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -82,7 +82,7 @@ impl FaultPoints {
 impl Kernel {
     /// Returns true if the point is triggered this time. If the host is to crash here, this does not return.
     pub(crate) fn buggify(&self, owner: Owner, point: &'static str) -> bool {
-        self.pass(owner, point);
+        self.pass_crash_point(owner, point);
         let now = self.now();
         let mut points = lock(&self.points);
         if points.settings == Buggify::OFF {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tribunal_env::Clock;
 
-use crate::draw::nanos;
 use crate::executor::Kernel;
 use crate::host::Host;
+use crate::random::nanos;
 
 /// Monotonic clock of a node at the start of the simulation; not 0, so that code may subtract from the current time.
 const MONOTONIC_START: u64 = 3_600_000_000_000;
@@ -51,7 +51,7 @@ impl HostClock {
         // 64 bits suffice for hours, and are much faster; clocks are read all the time.
         let local = match passed.checked_mul(self.speed()) {
             Some(product) => product / MILLION,
-            None => saturated(u128::from(passed) * u128::from(self.speed()) / u128::from(MILLION)),
+            None => saturate_to_u64(u128::from(passed) * u128::from(self.speed()) / u128::from(MILLION)),
         };
         self.base_local.saturating_add(local)
     }
@@ -64,7 +64,7 @@ impl HostClock {
         }
         let passed = match left.checked_mul(MILLION) {
             Some(product) => product.div_ceil(self.speed()),
-            None => saturated((u128::from(left) * u128::from(MILLION)).div_ceil(u128::from(self.speed()))),
+            None => saturate_to_u64((u128::from(left) * u128::from(MILLION)).div_ceil(u128::from(self.speed()))),
         };
         self.base_true.saturating_add(passed)
     }
@@ -102,7 +102,7 @@ impl HostClock {
 
 const MILLION: u64 = 1_000_000;
 
-fn saturated(time: u128) -> u64 {
+fn saturate_to_u64(time: u128) -> u64 {
     u64::try_from(time).unwrap_or(u64::MAX)
 }
 
@@ -136,7 +136,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     #[test]
-    fn a_drifting_clock_keeps_what_it_had_shown() {
+    fn changing_drift_keeps_clock_continuous() {
         let mut host_clock = HostClock::default();
         host_clock.set_drift(10 * SECOND, 100_000);
         assert_eq!(host_clock.monotonic(10 * SECOND), MONOTONIC_START + 10 * SECOND);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_is_the_first_moment_that_shows_it() {
+    fn deadline_maps_to_earliest_true_time() {
         let mut host_clock = HostClock::default();
         for drift in [-300_000, -1, 0, 7, 333_333] {
             host_clock.set_drift(0, drift);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn leaps_move_both_clocks_and_settings_the_wall_only() {
+    fn leap_moves_both_clocks_and_set_wall_only_wall_clock() {
         let mut host_clock = HostClock::default();
         host_clock.leap(Duration::from_secs(5));
         assert_eq!(host_clock.monotonic(0), MONOTONIC_START + 5 * SECOND);

@@ -110,7 +110,7 @@ impl Kernel {
     }
 
     /// Drops the evidence of a crashed host that was not written to the operating system.
-    pub(crate) fn lose_evidence(&self, owner: Owner) {
+    pub(crate) fn drop_unflushed_evidence(&self, owner: Owner) {
         lock(&self.evidence)
             .buffered
             .retain(|recorded| recorded.place != owner.host);
@@ -141,7 +141,7 @@ impl World {
     /// Flushes the events that a node has recorded so far, as a real process does periodically.
     pub fn settle(&self, node: NodeId) {
         let kernel = Arc::clone(&self.kernel);
-        if let Some(owner) = kernel.alive(Host::Node(node)) {
+        if let Some(owner) = kernel.live_incarnation(Host::Node(node)) {
             kernel.settle(owner);
         }
     }

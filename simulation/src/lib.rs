@@ -62,12 +62,12 @@ mod buggify;
 mod clock;
 mod crash;
 mod disk;
-mod draw;
 mod env;
 mod evidence;
 mod executor;
 mod host;
 mod network;
+mod random;
 mod runtime;
 mod simulation;
 mod world;
@@ -76,13 +76,13 @@ pub use buggify::{Buggify, RARE_POINT_INTERVAL};
 pub use clock::{DRIFT_PPM_MAX, SimClock};
 pub use crash::Crash;
 pub use disk::{DiskCounters, DiskImage, DiskSettings, DurableChanges, DurableView, SimDisk, SimFile, UnsyncedWeights};
-pub use draw::Delay;
 pub use env::SimEnv;
 pub use evidence::Recorded;
 pub use executor::timer::SimSleep;
 pub use executor::{Finding, FindingKind, Limits, StopReason, trace};
 pub use host::Host;
 pub use network::{CallDecision, Cut, LinkCounters, LinkSettings, SimStream, SimTransport};
+pub use random::Delay;
 pub use runtime::{
     Elapsed, JoinError, JoinHandle, SimInstant, SimRuntime, SimWatch, SimWatchReceiver, SimWatchSender, Timeout,
     yield_now,

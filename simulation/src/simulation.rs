@@ -6,9 +6,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::draw::nanos;
 use crate::executor::trace::Digest;
 use crate::executor::{Kernel, Limits, StopReason, lock};
+use crate::random::nanos;
 use crate::world::World;
 
 /// Settings of a simulation.

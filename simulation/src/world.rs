@@ -57,7 +57,7 @@ impl World {
 
     /// Returns the environment of a running host, in its current incarnation.
     pub fn env(&self, host: Host) -> Option<SimEnv> {
-        let owner = self.kernel.alive(host)?;
+        let owner = self.kernel.live_incarnation(host)?;
         Some(SimEnv::new(&self.kernel, owner))
     }
 
@@ -69,7 +69,7 @@ impl World {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        match self.kernel.alive(host) {
+        match self.kernel.live_incarnation(host) {
             Some(owner) => spawn_for(&self.kernel, owner, future),
             None => JoinHandle::killed(),
         }
@@ -92,18 +92,18 @@ impl World {
                 None => Box::pin(std::future::ready(())),
             }
         };
-        self.kernel.begin(host, Arc::new(program))
+        self.kernel.boot_program(host, Arc::new(program))
     }
 
     /// Crashes a node now. Does not return if it is called by the node itself, or by a listener to its evidence:
     /// nothing more of that task runs.
     pub fn crash(&self, node: NodeId, crash: Crash) -> bool {
-        self.kernel.end_now(Host::Node(node), crash)
+        self.kernel.end_incarnation_now(Host::Node(node), crash)
     }
 
     /// Crashes a node after `polls` more polls of its tasks: at any await point.
     pub fn crash_after_polls(&self, node: NodeId, polls: u64, crash: Crash) -> bool {
-        self.kernel.arm_polls(Host::Node(node), polls, crash)
+        self.kernel.schedule_crash_after_polls(Host::Node(node), polls, crash)
     }
 
     /// Crashes a node inside `Env::buggify` with this point, after `passes` more passes: 0 for the next one. If the
@@ -112,7 +112,8 @@ impl World {
     pub fn crash_at(&self, node: NodeId, point: &'static str, passes: u64, crash: Crash) -> bool {
         // A node that was not booted yet may pass the point before this is disarmed.
         self.kernel.add_host(Host::Node(node), Lifecycle::not_booted());
-        self.kernel.arm_point(Host::Node(node), point, passes, crash)
+        self.kernel
+            .schedule_crash_at_point(Host::Node(node), point, passes, crash)
     }
 
     /// Undoes [`World::crash_after_polls`] and [`World::crash_at`]; returns `false` if no crash was scheduled.
@@ -128,17 +129,17 @@ impl World {
 
     /// Stops polling a node's tasks until [`World::resume`] (SIGSTOP). Its clock and the network go on.
     pub fn pause(&self, node: NodeId) -> bool {
-        self.kernel.set_stopped(Host::Node(node), true)
+        self.kernel.set_paused(Host::Node(node), true)
     }
 
     /// Undoes [`World::pause`] (SIGCONT).
     pub fn resume(&self, node: NodeId) -> bool {
-        self.kernel.set_stopped(Host::Node(node), false)
+        self.kernel.set_paused(Host::Node(node), false)
     }
 
     /// Returns true if a node is running or paused.
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.kernel.alive(Host::Node(node)).is_some()
+        self.kernel.live_incarnation(Host::Node(node)).is_some()
     }
 
     /// Waits until a node is not running.

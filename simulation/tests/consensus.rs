@@ -76,7 +76,7 @@ fn a_cluster_elects_and_survives_the_crash_of_its_leader() {
 }
 
 #[test]
-fn a_seed_is_a_run_and_another_one_another() {
+fn seed_determines_trace() {
     let first = toy::run(11, SECONDS, false, true);
     assert!(first.acknowledged > 100, "{}", first.acknowledged);
     assert!(first.trace.as_ref().is_some_and(|trace| trace.len() > 100_000));
@@ -90,7 +90,7 @@ const TRACE_FILE: &str = "TRIBUNAL_TOY_TRACE";
 
 /// By itself, this tests that a run ends; run by the next test, it also writes the trace to a file.
 #[test]
-fn a_run_leaves_its_trace() {
+fn run_records_complete_trace() {
     let outcome = toy::run(11, SECONDS, false, true);
     let trace = outcome.trace.expect("it was kept");
     let lines = tribunal_simulation::trace::lines(&trace).count() as u64;
@@ -101,14 +101,14 @@ fn a_run_leaves_its_trace() {
 }
 
 #[test]
-fn a_seed_is_the_same_run_in_every_process() {
+fn trace_is_deterministic_across_processes() {
     let traces: Vec<Vec<u8>> = (0..2)
         .map(|child| {
             let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("toy-{}-{child}", std::process::id()));
             let program = std::env::current_exe().expect("this program");
             let mut command = Command::new(program);
             command
-                .args(["--exact", "consensus::a_run_leaves_its_trace"])
+                .args(["--exact", "consensus::run_records_complete_trace"])
                 .env(TRACE_FILE, &path);
             let output = command.output().expect("it starts");
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
@@ -168,7 +168,7 @@ fn run_on_bad_disks(seed: u64) -> (Vec<u8>, DiskCounters) {
 }
 
 #[test]
-fn a_seed_is_the_same_run_on_bad_disks_too() {
+fn trace_is_deterministic_with_disk_faults() {
     let (trace, counters) = run_on_bad_disks(1);
     assert!(trace.len() > 100_000);
     assert!(counters.lying_syncs > 0, "{counters:?}");
@@ -176,7 +176,7 @@ fn a_seed_is_the_same_run_on_bad_disks_too() {
 }
 
 #[test]
-fn what_was_synced_before_it_was_acknowledged_is_kept() {
+fn sync_before_ack_loses_no_writes() {
     for seed in 0..3 {
         let outcome = toy::run(seed, SECONDS, false, false);
         assert_eq!(
@@ -188,7 +188,7 @@ fn what_was_synced_before_it_was_acknowledged_is_kept() {
 }
 
 #[test]
-fn what_was_acknowledged_before_it_was_synced_is_lost_by_some_seed() {
+fn ack_before_sync_loses_writes_for_some_seed() {
     // Starts near a seed that is known to lose something, so that the test is quick.
     let first = (8..28).find(|seed| !toy::run(*seed, SECONDS, true, false).lost.is_empty());
     assert!(first.is_some(), "none of 20 seeds lost anything");

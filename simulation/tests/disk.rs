@@ -68,7 +68,7 @@ fn os_error(result: &io::Result<impl Sized>) -> Option<i32> {
 }
 
 #[test]
-fn only_what_was_synced_survives_a_loss_of_power() {
+fn only_synced_data_survives_power_loss() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         disk.create_dir("wal").await.expect("a folder");
@@ -93,7 +93,7 @@ fn only_what_was_synced_survives_a_loss_of_power() {
 }
 
 #[test]
-fn a_killed_process_loses_nothing() {
+fn process_kill_keeps_unsynced_data() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
@@ -127,7 +127,7 @@ fn renames_and_removals_that_were_not_synced_are_undone() {
 }
 
 #[test]
-fn names_survive_in_the_order_of_their_making() {
+fn directory_entries_survive_in_creation_order() {
     let mut seen = BTreeSet::new();
     for seed in 0..40 {
         let unsynced = UnsyncedWeights {
@@ -170,7 +170,7 @@ fn crash_with_two_writes(seed: u64, unsynced: UnsyncedWeights) -> Vec<u8> {
 }
 
 #[test]
-fn a_prefix_is_torn_only_between_sectors() {
+fn writes_tear_only_at_sector_boundaries() {
     let whole: Vec<u8> = [(b'0', 100), (b'1', 1200), (b'2', 1000)]
         .iter()
         .flat_map(|(byte, count)| vec![*byte; *count])
@@ -192,7 +192,7 @@ fn a_prefix_is_torn_only_between_sectors() {
 }
 
 #[test]
-fn reordered_sectors_survive_one_by_one() {
+fn reordered_sectors_survive_independently() {
     let unsynced = UnsyncedWeights {
         lost: 0,
         prefix: 0,
@@ -223,7 +223,7 @@ fn reordered_sectors_survive_one_by_one() {
 }
 
 #[test]
-fn a_lying_sync_answers_and_keeps_nothing() {
+fn lying_sync_succeeds_without_persisting() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         create(&disk, "log", b"").await.expect("written");
@@ -242,7 +242,7 @@ fn a_lying_sync_answers_and_keeps_nothing() {
 }
 
 #[test]
-fn what_a_failed_sync_left_out_is_never_durable() {
+fn data_dropped_by_failed_sync_never_becomes_durable() {
     let mut lengths = BTreeSet::new();
     for seed in 0..20 {
         let mut bench = Bench::new(seed, UnsyncedWeights::LOST);
@@ -274,7 +274,7 @@ fn what_a_failed_sync_left_out_is_never_durable() {
 }
 
 #[test]
-fn a_sync_speaks_only_for_what_was_written_before_it() {
+fn sync_covers_only_earlier_writes() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.sync = Delay::uniform(Duration::from_secs(1), Duration::from_secs(1)));
     let world = bench.world.clone();
@@ -300,7 +300,7 @@ fn a_sync_speaks_only_for_what_was_written_before_it() {
 }
 
 #[test]
-fn a_full_disk_says_so_and_takes_rewrites() {
+fn full_disk_rejects_growth_but_allows_overwrites() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.capacity = Some(8192));
     bench.act(|disk| async move {
@@ -370,7 +370,7 @@ fn a_broken_sector_is_unreadable_until_it_is_written() {
 }
 
 #[test]
-fn rot_flips_one_bit_a_sector_on_the_medium_too() {
+fn bit_rot_durably_flips_one_bit_per_sector() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         let file = disk.open("log", OpenMode::Create).await.expect("made");
@@ -385,7 +385,7 @@ fn rot_flips_one_bit_a_sector_on_the_medium_too() {
 }
 
 #[test]
-fn a_removed_file_is_read_by_who_has_it_open_and_then_forgotten() {
+fn removed_file_stays_readable_until_closed() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.set(|disk| disk.capacity = Some(4096));
     bench.act(|disk| async move {
@@ -405,7 +405,7 @@ fn a_removed_file_is_read_by_who_has_it_open_and_then_forgotten() {
 }
 
 #[test]
-fn an_image_boots_another_incarnation() {
+fn node_boots_from_disk_image() {
     let mut bench = Bench::new(1, UnsyncedWeights::LOST);
     bench.act(|disk| async move {
         disk.create_dir("wal").await.expect("a folder");
@@ -426,7 +426,7 @@ fn an_image_boots_another_incarnation() {
 
 /// The durable side has the same content as the image, and every change of it is counted by kind.
 #[test]
-fn the_durable_side_is_read_in_place_and_its_changes_are_counted() {
+fn durable_view_reads_synced_data_and_counts_changes() {
     let mut bench = Bench::new(7, UnsyncedWeights::LOST);
     let look = |bench: &Bench| {
         let image = bench.world.durable_image(N1);

@@ -21,7 +21,7 @@ fn commit(index: u64) -> Evidence {
 }
 
 #[test]
-fn unsettled_evidence_dies_with_the_process() {
+fn crash_drops_unflushed_evidence() {
     let mut simulation = Simulation::new(Settings::default());
     let world = simulation.world();
     world.boot(N1, |env| async move {
@@ -76,7 +76,7 @@ fn a_listener_sees_the_durable_disk_at_the_instant_of_the_event() {
 }
 
 #[test]
-fn a_listener_may_crash_the_node_at_that_very_event() {
+fn listener_can_crash_node_at_event() {
     let mut simulation = Simulation::new(Settings::default());
     let world = simulation.world();
     let reached = Arc::new(Mutex::new(Vec::new()));

@@ -33,7 +33,7 @@ fn lines(log: &Log) -> Vec<String> {
 }
 
 /// Runs ten tasks that take turns, and returns their order and the trace.
-fn order(seed: u64) -> (Vec<String>, Vec<u8>) {
+fn task_order(seed: u64) -> (Vec<String>, Vec<u8>) {
     let mut simulation = simulation(seed);
     let world = simulation.world();
     let seen = Log::default();
@@ -51,15 +51,15 @@ fn order(seed: u64) -> (Vec<String>, Vec<u8>) {
 }
 
 #[test]
-fn the_seed_draws_the_order_of_tasks() {
-    assert_eq!(order(1), order(1));
-    assert_ne!(order(1).0, order(2).0);
-    assert_ne!(order(1).1, order(2).1);
+fn seed_determines_task_order() {
+    assert_eq!(task_order(1), task_order(1));
+    assert_ne!(task_order(1).0, task_order(2).0);
+    assert_ne!(task_order(1).1, task_order(2).1);
 }
 
 /// Everything before the change of the seed is the same, and everything after it depends on the new one.
 #[test]
-fn another_seed_in_the_middle_changes_only_what_follows() {
+fn reseeding_changes_only_later_events() {
     let halves = |reseeded: Option<u64>| {
         let mut simulation = simulation(1);
         let world = simulation.world();
@@ -88,7 +88,7 @@ fn another_seed_in_the_middle_changes_only_what_follows() {
 }
 
 #[test]
-fn time_passes_only_when_nothing_is_ready_and_costs_nothing() {
+fn virtual_time_advances_only_when_no_task_is_ready() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let year = Duration::from_secs(365 * 24 * 3600);
@@ -102,7 +102,7 @@ fn time_passes_only_when_nothing_is_ready_and_costs_nothing() {
 }
 
 #[test]
-fn a_run_that_cannot_end_says_why() {
+fn stuck_run_reports_stop_reason() {
     let mut simulation = simulation(1);
     let never = std::future::pending::<()>;
     assert_eq!(simulation.run_until(SECOND, never()), Err(StopReason::Deadlock));
@@ -120,7 +120,7 @@ fn a_run_that_cannot_end_says_why() {
 }
 
 #[test]
-fn endless_polls_are_bounded() {
+fn poll_limit_stops_busy_loop() {
     for (polls, polls_at_an_instant) in [(1000, u64::MAX), (u64::MAX, 1000)] {
         let mut simulation = Simulation::new(Settings {
             limits: Limits {
@@ -147,7 +147,7 @@ fn endless_polls_are_bounded() {
 }
 
 #[test]
-fn a_nodes_tasks_die_with_it_and_their_children_too() {
+fn crash_drops_node_tasks_and_their_children() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let seen = Log::default();
@@ -208,7 +208,7 @@ fn a_paused_node_does_nothing_until_it_is_resumed() {
 }
 
 #[test]
-fn a_panic_is_a_finding_and_nothing_else_ends() {
+fn task_panic_is_reported_and_other_tasks_continue() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     world.boot(N1, |_| async {
@@ -239,7 +239,7 @@ fn a_panic_is_a_finding_and_nothing_else_ends() {
 }
 
 #[test]
-fn a_process_ends_with_its_program() {
+fn process_exits_when_its_program_ends() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let seen = Log::default();
@@ -262,7 +262,7 @@ fn a_process_ends_with_its_program() {
 }
 
 #[test]
-fn a_thread_that_wakes_a_task_is_refused_and_found() {
+fn wake_from_foreign_thread_is_rejected_and_reported() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let (give, take) = std::sync::mpsc::channel();
@@ -282,7 +282,7 @@ fn a_thread_that_wakes_a_task_is_refused_and_found() {
 }
 
 #[test]
-fn a_drop_that_acts_is_a_finding() {
+fn spawn_in_drop_after_crash_is_reported() {
     struct Acts;
     impl Drop for Acts {
         fn drop(&mut self) {
@@ -305,7 +305,7 @@ fn a_drop_that_acts_is_a_finding() {
 }
 
 #[test]
-fn a_node_crashes_at_the_await_point_that_was_chosen() {
+fn node_crashes_at_chosen_await_point() {
     for polls in 0..5 {
         let mut simulation = simulation(1);
         let world = simulation.world();
@@ -328,7 +328,7 @@ fn a_node_crashes_at_the_await_point_that_was_chosen() {
 }
 
 #[test]
-fn a_node_crashes_at_the_point_that_was_named() {
+fn node_crashes_at_named_crash_point() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let seen = Log::default();
@@ -361,7 +361,7 @@ fn a_node_crashes_at_the_point_that_was_named() {
 }
 
 #[test]
-fn points_act_as_often_as_configured() {
+fn buggify_points_fire_at_configured_rate() {
     let simulation = simulation(1);
     let world = simulation.world();
     let env = world.client(1);
@@ -377,7 +377,7 @@ fn points_act_as_often_as_configured() {
 }
 
 #[test]
-fn clocks_drift_leap_and_wake_their_sleepers() {
+fn timers_follow_clock_drift_and_leaps() {
     let mut simulation = simulation(1);
     let world = simulation.world();
     let woken = Log::default();
@@ -408,7 +408,7 @@ fn clocks_drift_leap_and_wake_their_sleepers() {
 }
 
 #[test]
-fn streams_differ_by_place_and_incarnation() {
+fn random_streams_differ_by_host_and_incarnation() {
     use rand::Rng as _;
     let mut simulation = simulation(1);
     let world = simulation.world();

@@ -108,7 +108,7 @@ fn is_unknown(answer: &Result<Bytes, CallError>) -> bool {
 }
 
 #[test]
-fn a_call_is_answered_after_two_delays() {
+fn call_takes_one_round_trip() {
     let mut pair = Pair::new(1);
     let (answer, took) = pair.call("echo", "hello");
     assert_eq!(answer, Ok(Bytes::from("re: hello")));
@@ -128,7 +128,7 @@ fn a_call_is_answered_after_two_delays() {
 }
 
 #[test]
-fn what_the_handler_says_is_what_the_caller_hears() {
+fn caller_receives_handler_result() {
     let mut pair = Pair::new(1);
     assert_eq!(
         pair.call("no", "x").0,
@@ -140,7 +140,7 @@ fn what_the_handler_says_is_what_the_caller_hears() {
 }
 
 #[test]
-fn a_dead_process_refuses_and_a_dead_machine_is_silent() {
+fn call_is_refused_by_dead_process_and_times_out_on_dead_machine() {
     for (crash, is_quick) in [(Crash::PROCESS, true), (Crash::REBOOT, true), (Crash::MACHINE, false)] {
         let mut pair = Pair::new(1);
         assert!(pair.world.crash(N2, crash));
@@ -156,7 +156,7 @@ fn a_dead_process_refuses_and_a_dead_machine_is_silent() {
 }
 
 #[test]
-fn a_call_that_a_crash_breaks_off_is_unknown() {
+fn call_interrupted_by_crash_is_indeterminate() {
     for (crash, took_max) in [(Crash::PROCESS, SECOND / 2), (Crash::MACHINE, SECOND * 2)] {
         let mut pair = Pair::new(1);
         let world = pair.world.clone();
@@ -172,7 +172,7 @@ fn a_call_that_a_crash_breaks_off_is_unknown() {
 }
 
 #[test]
-fn a_cut_has_a_direction_and_a_manner() {
+fn one_way_partition_drops_or_refuses_calls() {
     // The request is cut, then the response, then the request by a link that refuses.
     for (from, to, cut, executes, refuses) in [
         (P1, P2, Cut::Silent, false, false),
@@ -205,7 +205,7 @@ fn held_messages_arrive_when_they_are_released() {
 }
 
 /// Sends a hundred calls, one per millisecond, and returns the order in which they are executed.
-fn hundred(pair: &mut Pair, env: SimEnv) -> Vec<u32> {
+fn send_hundred_calls(pair: &mut Pair, env: SimEnv) -> Vec<u32> {
     for number in 0..100_u32 {
         let env = env.clone();
         drop(pair.world.spawn(Host::Harness, async move {
@@ -224,25 +224,25 @@ fn hundred(pair: &mut Pair, env: SimEnv) -> Vec<u32> {
 }
 
 #[test]
-fn a_healthy_link_keeps_order_and_count() {
+fn healthy_link_delivers_once_in_order() {
     let mut pair = Pair::new(1);
     let env = pair.env();
-    assert_eq!(hundred(&mut pair, env), (0..100).collect::<Vec<_>>());
+    assert_eq!(send_hundred_calls(&mut pair, env), (0..100).collect::<Vec<_>>());
 }
 
 #[test]
-fn links_lose_double_and_reorder_calls_as_configured() {
+fn links_drop_duplicate_and_reorder_calls_as_configured() {
     let mut lossy = Pair::new(1);
     lossy.set(P1, P2, |link| link.loss = 0.3);
     let env = lossy.env();
-    let executed = hundred(&mut lossy, env);
+    let executed = send_hundred_calls(&mut lossy, env);
     assert!((50..90).contains(&executed.len()), "{}", executed.len());
     assert_eq!(lossy.world.link_counters(P1, P2).lost as usize, 100 - executed.len());
 
     let mut doubling = Pair::new(1);
     doubling.set(P1, P2, |link| link.duplication = 0.3);
     let env = doubling.env();
-    let executed = hundred(&mut doubling, env);
+    let executed = send_hundred_calls(&mut doubling, env);
     let doubled = doubling.world.link_counters(P1, P2).duplicated as usize;
     assert!((10..50).contains(&doubled));
     assert_eq!(executed.len(), 100 + doubled);
@@ -250,21 +250,21 @@ fn links_lose_double_and_reorder_calls_as_configured() {
     let mut mixing = Pair::new(1);
     mixing.set(P1, P2, |link| link.reordering = 0.3);
     let env = mixing.env();
-    let executed = hundred(&mut mixing, env);
+    let executed = send_hundred_calls(&mut mixing, env);
     assert_ne!(executed, (0..100).collect::<Vec<_>>());
     assert_eq!(executed.into_iter().collect::<BTreeSet<_>>().len(), 100);
 }
 
 #[test]
-fn a_clients_calls_are_never_doubled() {
+fn client_calls_are_never_duplicated() {
     let mut pair = Pair::new(1);
     let client = pair.world.client(1);
     pair.set(Host::Client(1), P2, |link| link.duplication = 1.0);
-    assert_eq!(hundred(&mut pair, client).len(), 100);
+    assert_eq!(send_hundred_calls(&mut pair, client).len(), 100);
 }
 
 #[test]
-fn a_call_said_to_be_refused_is_never_executed() {
+fn refused_call_is_never_executed() {
     // The link duplicates and reorders while the node crashes and restarts again and again.
     let mut refused = 0;
     for seed in 0..20 {
@@ -311,7 +311,7 @@ fn a_call_said_to_be_refused_is_never_executed() {
 }
 
 #[test]
-fn a_slow_link_takes_its_time() {
+fn bandwidth_limit_delays_messages() {
     let mut pair = Pair::new(1);
     pair.set(P1, P2, |link| link.bytes_per_second = Some(1_000));
     let (answer, took) = pair.call(
@@ -324,7 +324,7 @@ fn a_slow_link_takes_its_time() {
 
 /// A slow link drops messages when too many are waiting, and is a normal one again soon after.
 #[test]
-fn a_slow_link_keeps_little_back() {
+fn slow_link_drops_messages_beyond_backlog_limit() {
     let mut pair = Pair::new(1);
     pair.set(P1, P2, |link| link.bytes_per_second = Some(100));
     let env = pair.env();
@@ -347,7 +347,7 @@ fn a_slow_link_keeps_little_back() {
 }
 
 #[test]
-fn a_stream_keeps_order_over_a_lossy_link_and_closes_in_good_order() {
+fn stream_keeps_order_over_lossy_link_and_closes_cleanly() {
     let mut pair = Pair::new(1);
     pair.set(P1, P2, |link| link.loss = 0.2);
     let env = pair.env();
@@ -367,7 +367,7 @@ fn a_stream_keeps_order_over_a_lossy_link_and_closes_in_good_order() {
 }
 
 #[test]
-fn a_stream_that_was_stuck_breaks_as_a_whole() {
+fn stream_breaks_after_partition_drops_its_data() {
     let mut pair = Pair::new(1);
     let env = pair.env();
     let world = pair.world.clone();
@@ -397,7 +397,7 @@ fn a_stream_that_was_stuck_breaks_as_a_whole() {
 }
 
 #[test]
-fn a_stream_breaks_with_its_other_end() {
+fn stream_breaks_when_peer_is_lost() {
     let mut pair = Pair::new(1);
     let env = pair.env();
     let world = pair.world.clone();
@@ -425,7 +425,7 @@ fn a_stream_breaks_with_its_other_end() {
 }
 
 #[test]
-fn a_sender_waits_for_a_slow_reader() {
+fn slow_reader_applies_backpressure() {
     let mut pair = Pair::new(1);
     let env = pair.env();
     let world = pair.world.clone();

@@ -99,7 +99,7 @@ impl Append {
         }
     }
 
-    fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
         let generation = self.made / u64::from(self.settings.rotate_after.get());
         key_name(generation * keys + rng.random_range(0..keys))
@@ -116,19 +116,19 @@ impl Append {
         // A single key is read with a plain range request, which most clients use.
         let call = match keys.as_slice() {
             [key] => Call::Range(etcd::get(self.wire_key(key))),
-            keys => etcd::txn([], self.ranges(keys), []),
+            keys => etcd::txn([], self.range_requests(keys), []),
         };
         let key = keys.first().map_or_else(String::new, |key| (*key).to_owned());
         Op::new("txn", key, input, call)
     }
 
-    fn ranges(&self, keys: &[&str]) -> impl Iterator<Item = Request> {
+    fn range_requests(&self, keys: &[&str]) -> impl Iterator<Item = Request> {
         let ranges = keys.iter().map(|key| etcd::get(self.wire_key(key)));
         ranges.map(Request::RequestRange)
     }
 
     /// Puts the lists that result from `states`, on the condition that the keys have not changed since.
-    fn guarded(&self, input: &Value, keys: &[&str], states: &BTreeMap<&str, KeyState>) -> Call {
+    fn conditional_put(&self, input: &Value, keys: &[&str], states: &BTreeMap<&str, KeyState>) -> Call {
         let mut lists: BTreeMap<&str, String> = BTreeMap::new();
         for step in steps_of(input) {
             if let Step::Append(key, element) = step {
@@ -146,14 +146,20 @@ impl Append {
             etcd::compare(self.wire_key(key), CompareResult::Equal, revision)
         });
         let puts = lists.into_iter().map(|(key, list)| etcd::put(self.wire_key(key), list));
-        etcd::txn(unchanged, puts.map(Request::RequestPut), self.ranges(keys))
+        etcd::txn(unchanged, puts.map(Request::RequestPut), self.range_requests(keys))
     }
 
     /// Returns the state of the keys that a response shows.
-    fn states<'k>(&self, keys: &[&'k str], response: &Response) -> Result<BTreeMap<&'k str, KeyState>, BadReply> {
+    fn parse_key_states<'k>(
+        &self,
+        keys: &[&'k str],
+        response: &Response,
+    ) -> Result<BTreeMap<&'k str, KeyState>, BadReply> {
         use pb::response_op::Response as Part;
         match response {
-            Response::Range(range) if keys.len() == 1 => Ok([(keys[0], self.state_of(keys[0], &range.kvs)?)].into()),
+            Response::Range(range) if keys.len() == 1 => {
+                Ok([(keys[0], self.parse_key_state(keys[0], &range.kvs)?)].into())
+            }
             Response::Txn(txn) => {
                 if txn.responses.len() != keys.len() {
                     return Err(BadReply(format!(
@@ -164,7 +170,7 @@ impl Append {
                 }
                 let parts = keys.iter().zip(&txn.responses);
                 let states = parts.map(|(key, part)| match &part.response {
-                    Some(Part::ResponseRange(range)) => Ok((*key, self.state_of(key, &range.kvs)?)),
+                    Some(Part::ResponseRange(range)) => Ok((*key, self.parse_key_state(key, &range.kvs)?)),
                     _ => Err(BadReply(format!("the response has no result for the read of {key}"))),
                 });
                 states.collect()
@@ -173,7 +179,7 @@ impl Append {
         }
     }
 
-    fn state_of(&self, key: &str, kvs: &[mvccpb::KeyValue]) -> Result<KeyState, BadReply> {
+    fn parse_key_state(&self, key: &str, kvs: &[mvccpb::KeyValue]) -> Result<KeyState, BadReply> {
         let kv = etcd::single(&self.settings.prefix, key, kvs)?;
         Ok(kv.map_or_else(KeyState::default, |kv| KeyState {
             value: String::from_utf8_lossy(&kv.value).into_owned(),
@@ -195,7 +201,7 @@ impl Generator for Append {
         let count = rng.random_range(1..=self.settings.steps_max.get());
         let mut steps = Vec::new();
         for _ in 0..count {
-            let key = self.any_key(rng);
+            let key = self.random_key(rng);
             if rng.random_bool(0.5) {
                 steps.push(append(&key, self.values.fresh()));
             } else {
@@ -218,7 +224,7 @@ impl Generator for Append {
     /// Only for transactions that just read; [`Generator::proceed`] handles all.
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         let keys = keys_of(&op.input);
-        Ok(output(&op.input, &self.states(&keys, response)?))
+        Ok(output(&op.input, &self.parse_key_states(&keys, response)?))
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
@@ -231,9 +237,9 @@ impl Generator for Append {
         if let (Some(read), Response::Txn(txn)) = (before.last(), last)
             && txn.succeeded
         {
-            return Ok(Next::Done(output(&op.input, &self.states(&keys, read)?)));
+            return Ok(Next::Done(output(&op.input, &self.parse_key_states(&keys, read)?)));
         }
-        let states = self.states(&keys, last)?;
+        let states = self.parse_key_states(&keys, last)?;
         if !appends {
             return Ok(Next::Done(output(&op.input, &states)));
         }
@@ -243,7 +249,10 @@ impl Generator for Append {
                 text: format!("a key that was read changed during each of {} attempts", before.len()),
             }));
         }
-        Ok(Next::Ask(self.guarded(&op.input, &keys, &states), Access::Write))
+        Ok(Next::Ask(
+            self.conditional_put(&op.input, &keys, &states),
+            Access::Write,
+        ))
     }
 
     fn observe(&mut self, _op: &Op, _completion: &Completion) {}
@@ -299,7 +308,7 @@ fn keys_of(input: &Value) -> Vec<&str> {
 fn output(input: &Value, states: &BTreeMap<&str, KeyState>) -> Value {
     let mut lists: BTreeMap<&str, Vec<Value>> = states
         .iter()
-        .map(|(key, state)| (*key, elements(&state.value)))
+        .map(|(key, state)| (*key, parse_elements(&state.value)))
         .collect();
     let steps = steps_of(input).map(|step| match step {
         Step::Append(key, element) => {
@@ -316,7 +325,7 @@ fn output(input: &Value, states: &BTreeMap<&str, KeyState>) -> Value {
 
 /// Parses a list as stored. An element that is not a number in our format stays a string, which no client appended and
 /// which must not be taken for a number.
-fn elements(value: &str) -> Vec<Value> {
+fn parse_elements(value: &str) -> Vec<Value> {
     if value.is_empty() {
         return Vec::new();
     }
@@ -382,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_guards_what_is_put() {
+    fn put_is_conditional_on_revisions_read() {
         let (generator, op) = op();
         assert_eq!(op.access, Access::Read);
         let first = ranges(true, vec![vec![kv("/append/k1", "3 5", 17)], vec![]]);
@@ -420,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_that_fails_is_tried_on_what_is_there_and_then_given_up() {
+    fn failed_guard_retries_with_current_revision_then_gives_up() {
         let (generator, op) = op();
         let read = |revision| ranges(false, vec![vec![kv("/append/k1", "3", revision)], vec![]]);
         let mut answers = vec![ranges(true, vec![vec![], vec![]])];
@@ -442,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_reads_is_one_request() {
+    fn read_only_transaction_takes_one_request() {
         let generator = generator();
         let op = generator.read("k3");
         assert!(matches!(&op.call, Call::Range(range) if range.key == "/append/k3"));
@@ -463,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn no_element_is_appended_twice_and_keys_are_left_for_fresh_ones() {
+    fn elements_are_unique_and_keys_rotate() {
         let mut rng = seeded(
             7,
             0,

@@ -42,7 +42,7 @@ pub fn classify(access: Access, failure: &Failure) -> Completion {
     };
     let cause = Cause {
         code,
-        text: text(failure),
+        text: failure_text(failure),
     };
     match (access, proof) {
         (Access::Read, _) | (Access::Write, NoEffectProof::NoEffect) => Completion::Fail(cause),
@@ -193,7 +193,7 @@ fn classify_client_error(code: i32) -> CauseCode {
     }
 }
 
-fn text(failure: &Failure) -> String {
+fn failure_text(failure: &Failure) -> String {
     match failure {
         Failure::NotSent(why) => format!("not sent: {why}"),
         Failure::Deadline => "timed out".to_owned(),
@@ -238,7 +238,7 @@ mod tests {
 
     /// Classifies a write to which the node answered with this error.
     fn write(code: i32, message: &str) -> (&'static str, CauseCode) {
-        ending(
+        classify_outcome(
             Access::Write,
             &Failure::Status {
                 code,
@@ -248,7 +248,7 @@ mod tests {
         )
     }
 
-    fn ending(access: Access, failure: &Failure) -> (&'static str, CauseCode) {
+    fn classify_outcome(access: Access, failure: &Failure) -> (&'static str, CauseCode) {
         match classify(access, failure) {
             Completion::Ok(_) => panic!("a failure is never ok"),
             Completion::Fail(cause) => ("fail", cause.code),
@@ -256,7 +256,7 @@ mod tests {
         }
     }
 
-    fn local(code: i32, message: &str) -> Failure {
+    fn client_failure(code: i32, message: &str) -> Failure {
         Failure::Status {
             code,
             message: message.to_owned(),
@@ -265,28 +265,37 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_sent_never_happened() {
+    fn unsent_request_is_definite_failure() {
         let refused = Failure::NotSent("connection refused".to_owned());
-        assert_eq!(ending(Access::Write, &refused), ("fail", CauseCode::NotConnected));
+        assert_eq!(
+            classify_outcome(Access::Write, &refused),
+            ("fail", CauseCode::NotConnected)
+        );
     }
 
     #[test]
-    fn a_write_that_ran_out_of_time_may_still_happen() {
-        assert_eq!(ending(Access::Write, &Failure::Deadline), ("info", CauseCode::Timeout));
+    fn timed_out_write_is_indeterminate() {
+        assert_eq!(
+            classify_outcome(Access::Write, &Failure::Deadline),
+            ("info", CauseCode::Timeout)
+        );
         assert_eq!(write(4, "context deadline exceeded"), ("info", CauseCode::Timeout));
         assert_eq!(
-            ending(Access::Write, &local(4, "Timeout expired")),
+            classify_outcome(Access::Write, &client_failure(4, "Timeout expired")),
             ("info", CauseCode::Timeout)
         );
     }
 
     #[test]
-    fn a_write_whose_connection_broke_may_have_arrived() {
+    fn write_on_broken_connection_is_indeterminate() {
         let broken = Failure::Broken("connection reset by peer".to_owned());
-        assert_eq!(ending(Access::Write, &broken), ("info", CauseCode::ConnectionLost));
+        assert_eq!(
+            classify_outcome(Access::Write, &broken),
+            ("info", CauseCode::ConnectionLost)
+        );
         for code in [2, 14] {
             assert_eq!(
-                ending(Access::Write, &local(code, "transport error")),
+                classify_outcome(Access::Write, &client_failure(code, "transport error")),
                 ("info", CauseCode::ConnectionLost)
             );
         }
@@ -294,7 +303,7 @@ mod tests {
 
     /// The member stopped waiting; the entry may be in a log and be committed by the next leader.
     #[test]
-    fn every_way_of_giving_up_the_wait_is_indeterminate() {
+    fn timeout_and_cancellation_errors_are_indeterminate() {
         for message in [
             "etcdserver: request timed out",
             "etcdserver: request timed out, possibly due to previous leader failure",
@@ -311,7 +320,7 @@ mod tests {
         );
         assert_eq!(write(1, "context canceled"), ("info", CauseCode::Interrupted));
         assert_eq!(
-            ending(Access::Write, &local(1, "operation was canceled")),
+            classify_outcome(Access::Write, &client_failure(1, "operation was canceled")),
             ("info", CauseCode::Interrupted)
         );
     }
@@ -324,7 +333,7 @@ mod tests {
 
     /// etcd checks the gap between committed and applied entries before it proposes.
     #[test]
-    fn too_many_requests_was_refused_before_proposing() {
+    fn too_many_requests_is_definite_failure() {
         for code in [2, 8] {
             assert_eq!(
                 write(code, "etcdserver: too many requests"),
@@ -335,7 +344,7 @@ mod tests {
 
     /// The same code as "too many requests", but the quota's applier applies the request, then returns the error.
     #[test]
-    fn a_full_database_may_have_taken_the_write() {
+    fn write_to_full_database_is_indeterminate() {
         assert_eq!(
             write(8, "etcdserver: mvcc: database space exceeded"),
             ("info", CauseCode::NoSpace)
@@ -348,7 +357,7 @@ mod tests {
 
     /// By contract such a transaction has no effect; if it has one, the definite failure makes it a finding.
     #[test]
-    fn a_compacted_or_future_revision_fails_in_exactly_these_words() {
+    fn revision_errors_are_definite_only_with_exact_message() {
         for message in [
             "etcdserver: mvcc: required revision has been compacted",
             "etcdserver: mvcc: required revision is a future revision",
@@ -365,17 +374,17 @@ mod tests {
 
     /// The client's decoder uses the code of a compacted revision for a response that is too long: the write happened.
     #[test]
-    fn an_answer_too_long_to_decode_is_indeterminate_whoever_seems_to_say_it() {
+    fn oversized_response_is_indeterminate_from_any_source() {
         let message = "Error, decoded message length too large: found 70000000 bytes, the limit is: 67108864 bytes";
         assert_eq!(
-            ending(Access::Write, &local(11, message)),
+            classify_outcome(Access::Write, &client_failure(11, message)),
             ("info", CauseCode::BadReply)
         );
         assert_eq!(write(11, message), ("info", CauseCode::Unknown));
     }
 
     #[test]
-    fn malformed_requests_are_refused_before_anything_happens() {
+    fn malformed_request_is_definite_failure() {
         for message in MALFORMED {
             assert_eq!(write(3, message), ("fail", CauseCode::InvalidRequest), "{message}");
         }
@@ -387,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_are_not_allowed_are_refused_before_anything_happens() {
+    fn unauthorized_request_is_definite_failure() {
         for (code, message) in NOT_ALLOWED {
             assert_eq!(write(code, message), ("fail", CauseCode::Unauthorized), "{message}");
         }
@@ -398,9 +407,9 @@ mod tests {
         );
     }
 
-    /// A gRPC server uses this code forevery unmapped error; etcd's own "raft proposal dropped" is among them.
+    /// A gRPC server uses this code for every unmapped error; etcd's own "raft proposal dropped" is among them.
     #[test]
-    fn unknown_stays_unknown() {
+    fn unknown_error_is_indeterminate() {
         assert_eq!(write(2, "raft proposal dropped"), ("info", CauseCode::Unknown));
         assert_eq!(write(14, "upstream connect error"), ("info", CauseCode::Unknown));
     }
@@ -436,20 +445,27 @@ mod tests {
 
     /// An error made by the client's own stack is never definite, even if it has the node's wording.
     #[test]
-    fn nothing_that_the_client_made_is_definite_for_a_write() {
+    fn client_side_errors_are_indeterminate_for_writes() {
         for code in 0..=16 {
             for message in ["etcdserver: too many requests", "etcdserver: permission denied", "x"] {
-                assert_eq!(ending(Access::Write, &local(code, message)).0, "info", "code {code}");
+                assert_eq!(
+                    classify_outcome(Access::Write, &client_failure(code, message)).0,
+                    "info",
+                    "code {code}"
+                );
             }
         }
     }
 
     /// A read has no effect that could be indeterminate; its cause still tells what happened.
     #[test]
-    fn a_pure_read_fails_whatever_the_reason() {
-        assert_eq!(ending(Access::Read, &Failure::Deadline), ("fail", CauseCode::Timeout));
+    fn read_errors_are_always_definite() {
         assert_eq!(
-            ending(Access::Read, &Failure::Broken("reset".to_owned())),
+            classify_outcome(Access::Read, &Failure::Deadline),
+            ("fail", CauseCode::Timeout)
+        );
+        assert_eq!(
+            classify_outcome(Access::Read, &Failure::Broken("reset".to_owned())),
             ("fail", CauseCode::ConnectionLost)
         );
         let changed = Failure::Status {
@@ -457,11 +473,14 @@ mod tests {
             message: "etcdserver: leader changed".to_owned(),
             local: false,
         };
-        assert_eq!(ending(Access::Read, &changed), ("fail", CauseCode::Interrupted));
+        assert_eq!(
+            classify_outcome(Access::Read, &changed),
+            ("fail", CauseCode::Interrupted)
+        );
     }
 
     #[test]
-    fn causes_keep_what_was_said_word_for_word() {
+    fn cause_keeps_error_message_verbatim() {
         let text = |failure| match classify(Access::Write, &failure) {
             Completion::Info(cause) | Completion::Fail(cause) => cause.text,
             Completion::Ok(_) => panic!("a failure is never ok"),
@@ -480,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_has_every_text() {
+    fn manual_lists_every_classified_error_message() {
         let manual = include_str!("../../docs/concepts/outcomes.md");
         for text in MALFORMED
             .into_iter()

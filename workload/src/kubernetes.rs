@@ -66,7 +66,7 @@ impl Kubernetes {
     }
 
     /// Changes a key if it is unchanged since the client last saw it, and reads it otherwise.
-    fn guarded(&mut self, key: &str, deletes: bool) -> Call {
+    fn conditional_update(&mut self, key: &str, deletes: bool) -> Call {
         let known = self.view.get(key).copied().unwrap_or(0);
         let is_as_seen = etcd::compare(key.to_owned(), CompareResult::Equal, TargetUnion::ModRevision(known));
         let change = if deletes && known > 0 {
@@ -86,7 +86,7 @@ impl Kubernetes {
                 return;
             }
             if let Some(Value::List(events)) = response.get("events") {
-                events.iter().for_each(|event| self.apply(event));
+                events.iter().for_each(|event| self.apply_event(event));
                 if response.get("fragment").is_none() {
                     self.revision = last_revision(response).or(self.revision);
                 }
@@ -94,7 +94,7 @@ impl Kubernetes {
         }
     }
 
-    fn apply(&mut self, event: &Value) {
+    fn apply_event(&mut self, event: &Value) {
         let text = |value: &Value| value.as_text().map(str::to_owned);
         match (event.get("put"), event.get("delete")) {
             (Some(Value::List(kv)), _) => {
@@ -145,7 +145,7 @@ impl Generator for Kubernetes {
             }
             // Lists again occasionally, like a process that restarts.
             32..40 => list(),
-            _ => self.guarded(&key, what < 60),
+            _ => self.conditional_update(&key, what < 60),
         };
         op(String::new(), call)
     }
@@ -193,7 +193,8 @@ impl Generator for Kubernetes {
                     return;
                 };
                 self.view.clear();
-                kvs.iter().for_each(|kv| self.apply(&Value::map([("put", kv.clone())])));
+                kvs.iter()
+                    .for_each(|kv| self.apply_event(&Value::map([("put", kv.clone())])));
                 self.revision = reply.revision.map(|revision| revision.0);
             }
             _ => {}

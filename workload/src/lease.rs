@@ -79,12 +79,12 @@ impl Leases {
         Self::default()
     }
 
-    fn turn(&mut self) -> Option<Op> {
+    fn next_lease_op(&mut self) -> Option<Op> {
         let mut held = self.held.pop_front()?;
         let op = if !held.is_attached {
             attach(held.lease, &held.key)
         } else if held.looks {
-            look(held.lease, &held.key)
+            read_leased_key(held.lease, &held.key)
         } else {
             held.left = held.left.saturating_sub(1);
             renew(held.lease)
@@ -96,7 +96,12 @@ impl Leases {
         }
         self.retired += 1;
         if self.retired % REVOKED_EVERY == 2 {
-            self.revoking = [revoke(held.lease), renew(held.lease), look(held.lease, &held.key)].into();
+            self.revoking = [
+                revoke(held.lease),
+                renew(held.lease),
+                read_leased_key(held.lease, &held.key),
+            ]
+            .into();
         }
         self.left.push_back(held);
         Some(op)
@@ -121,18 +126,18 @@ impl Generator for Leases {
             return grant();
         }
         if looks_back && let Some(held) = self.left.pop_front() {
-            let op = look(held.lease, &held.key);
+            let op = read_leased_key(held.lease, &held.key);
             self.left.push_back(held);
             return op;
         }
-        self.turn().unwrap_or_else(grant)
+        self.next_lease_op().unwrap_or_else(grant)
     }
 
     /// The name of a lease's key contains the lease id.
     fn read(&self, key: &str) -> Op {
         let lease = key.strip_prefix(LEASE_KEY_PREFIX);
         if let Some(lease) = lease.and_then(|lease| i64::from_str_radix(lease, 16).ok()) {
-            return look(lease, key);
+            return read_leased_key(lease, key);
         }
         Op::on_key("read", key, Call::Range(etcd::get(key.to_owned())))
     }
@@ -241,7 +246,7 @@ fn attach(lease: i64, key: &str) -> Op {
         lease,
         ..etcd::put(key.to_owned(), "")
     };
-    Op::new("attach", key, about(lease, key), Call::Put(put))
+    Op::new("attach", key, lease_input(lease, key), Call::Put(put))
 }
 
 /// Renewing counts as a write, since a renewal without a response may still extend the lease.
@@ -253,11 +258,16 @@ fn revoke(lease: i64) -> Op {
     Op::of_service("revoke", Value::map([("lease", lease.into())]), Access::Write)
 }
 
-fn look(lease: i64, key: &str) -> Op {
-    Op::new("look", key, about(lease, key), Call::Range(etcd::get(key.to_owned())))
+fn read_leased_key(lease: i64, key: &str) -> Op {
+    Op::new(
+        "look",
+        key,
+        lease_input(lease, key),
+        Call::Range(etcd::get(key.to_owned())),
+    )
 }
 
-fn about(lease: i64, key: &str) -> Value {
+fn lease_input(lease: i64, key: &str) -> Value {
     Value::map([("lease", lease.into()), ("key", key.into())])
 }
 
@@ -271,7 +281,7 @@ mod tests {
     use crate::recorder::Reply;
 
     /// Returns the response of a store in which no lease ever expires.
-    fn answered(op: &Op, next: &mut i64) -> Completion {
+    fn mock_response(op: &Op, next: &mut i64) -> Completion {
         let output = match op.function {
             "grant" => {
                 *next += 1;
@@ -288,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lease_is_renewed_by_turns_and_then_left_alone() {
+    fn leases_are_renewed_in_turn_then_abandoned() {
         let mut generator = Leases::new();
         let stream = Stream {
             purpose: Purpose::Workload,
@@ -308,7 +318,7 @@ mod tests {
                 let gap = last.insert(lease, index).map_or(0, |before| index - before);
                 longest = longest.max(gap);
             }
-            let completion = answered(&op, &mut leases);
+            let completion = mock_response(&op, &mut leases);
             generator.observe(&op, &completion);
         }
         assert!(longest <= LEASES_HELD * 5, "a lease waited for {longest} operations");
@@ -322,11 +332,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_ended_is_given_up() {
+    fn client_forgets_ended_lease() {
         let mut generator = Leases::new();
         let mut next = 0;
         let op = grant();
-        let completion = answered(&op, &mut next);
+        let completion = mock_response(&op, &mut next);
         generator.observe(&op, &completion);
         assert_eq!(generator.held.len(), 1);
         let gone = Reply {

@@ -69,18 +69,18 @@ impl<C> FaultyClient<C> {
     }
 
     /// Returns the true response to a read, or an earlier one that has been replaced since.
-    fn stale(&mut self, read: String, truth: Response) -> Response {
+    fn maybe_stale_response(&mut self, read: String, truth: Response) -> Response {
         let Some([older, newer]) = self.seen.get_mut(&read) else {
             if self.seen.len() < READS_MAX {
                 self.seen.insert(read, [truth.clone(), truth.clone()]);
             }
             return truth;
         };
-        if !is_same(newer, &truth) {
+        if !has_same_data(newer, &truth) {
             *older = std::mem::replace(newer, truth.clone());
         }
         let lie = older.clone();
-        match !is_same(&lie, &truth) && self.is_due() {
+        match !has_same_data(&lie, &truth) && self.is_due() {
             true => lie,
             false => truth,
         }
@@ -88,7 +88,7 @@ impl<C> FaultyClient<C> {
 }
 
 /// Returns whether two answers to the same read show the same data; the store's revision may differ.
-fn is_same(one: &Response, other: &Response) -> bool {
+fn has_same_data(one: &Response, other: &Response) -> bool {
     match (one, other) {
         (Response::Range(one), Response::Range(other)) => one.kvs == other.kvs,
         (Response::Message(one), Response::Message(other)) => {
@@ -106,7 +106,7 @@ fn is_same(one: &Response, other: &Response) -> bool {
 }
 
 /// Returns a key for the request if it is a read.
-fn read_of(call: &Call) -> Option<String> {
+fn read_cache_key(call: &Call) -> Option<String> {
     match call {
         Call::Range(range) => Some(format!("{range:?}")),
         Call::Message(body) if ["read", "generate"].contains(&body.kind()?) => Some(format!("{body:?}")),
@@ -152,10 +152,10 @@ impl<C: Client> Client for FaultyClient<C> {
                 _ => self.client.call(call, within).await,
             },
             Some(Lie::StaleRead) => {
-                let read = read_of(&call);
+                let read = read_cache_key(&call);
                 let truth = self.client.call(call, within).await?;
                 Ok(match read {
-                    Some(read) => self.stale(read, truth),
+                    Some(read) => self.maybe_stale_response(read, truth),
                     None => truth,
                 })
             }
@@ -184,11 +184,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_answer_is_one_that_was_seen_replaced() {
+    fn stale_read_returns_previously_overwritten_value() {
         let mut liar = FaultyClient::new((), Some(Lie::StaleRead));
         let mut answers = Vec::new();
         for round in 0..100 {
-            let answer = liar.stale("k".to_owned(), value(round / 10));
+            let answer = liar.maybe_stale_response("k".to_owned(), value(round / 10));
             let Response::Message(body) = &answer else {
                 panic!("a message")
             };
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_writes_that_say_nothing_of_the_state_are_acknowledged_in_vain() {
+    fn fakes_acks_only_for_writes_that_return_no_state() {
         let message = |kind: &str| Call::Message(Body::of_type(kind).with("value", 1));
         assert!(
             ["write", "add", "enqueue"]

@@ -86,14 +86,14 @@ impl Locks {
         }
     }
 
-    fn guarded(&self) -> String {
+    fn protected_key(&self) -> String {
         let kind = if self.compares { "compared" } else { "plain" };
         format!("{kind}-{}", self.number)
     }
 
-    fn change(&mut self, lock: &str, seen: Value) -> Op {
+    fn write_under_lock(&mut self, lock: &str, seen: Value) -> Op {
         let value = self.values.fresh();
-        let key = self.guarded();
+        let key = self.protected_key();
         let put = etcd::put(key.clone(), value.to_string());
         let mut input = vec![
             ("key", Value::from(key.as_str())),
@@ -130,16 +130,16 @@ impl Generator for Locks {
                 let input = Value::map([("name", name.into()), ("lease", lease.into())]);
                 Op::of_service("lock", input, Access::Write)
             }
-            Step::Look { .. } => look("look", &self.guarded()),
+            Step::Look { .. } => read_key("look", &self.protected_key()),
             Step::Delay { lock, seen, left: 0 } => {
-                let op = self.change(&lock, seen);
+                let op = self.write_under_lock(&lock, seen);
                 self.step = Step::Unlock { lock };
                 op
             }
             Step::Delay { lock, seen, left } => {
                 let left = left - 1;
                 self.step = Step::Delay { lock, seen, left };
-                look("read", "k0")
+                read_key("read", "k0")
             }
             Step::Unlock { lock } => {
                 self.step = Step::Grant;
@@ -150,7 +150,7 @@ impl Generator for Locks {
 
     fn read(&self, key: &str) -> Op {
         let is_guarded = key.starts_with("compared-") || key.starts_with("plain-");
-        look(if is_guarded { "look" } else { "read" }, key)
+        read_key(if is_guarded { "look" } else { "read" }, key)
     }
 
     fn write(&mut self, key: &str) -> Op {
@@ -239,7 +239,7 @@ impl Generator for Locks {
     }
 }
 
-fn look(function: &'static str, key: &str) -> Op {
+fn read_key(function: &'static str, key: &str) -> Op {
     Op::on_key(function, key, Call::Range(etcd::get(key.to_owned())))
 }
 
@@ -259,7 +259,7 @@ mod tests {
     }
 
     /// Returns the response of a store with one client.
-    fn answer(op: &Op) -> Completion {
+    fn mock_response(op: &Op) -> Completion {
         ok(match op.function {
             "grant" => Value::map([("lease", 5.into())]),
             "lock" => Value::map([("key", "lock-0/5".into())]),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_builds_on_what_it_saw_under_the_lock() {
+    fn lock_holder_updates_value_read_under_lock() {
         let mut generator = Locks::new(ClientIndex { index: 0, count: 4 });
         let mut rng = rng();
         let mut functions = Vec::new();
@@ -295,7 +295,7 @@ mod tests {
             if op.function != "read" {
                 functions.push(op.function);
             }
-            let completion = answer(&op);
+            let completion = mock_response(&op);
             generator.observe(&op, &completion);
         }
         assert!(
@@ -307,12 +307,12 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_the_lock_is_given_back() {
+    fn lock_is_released_after_failure() {
         let mut generator = Locks::new(ClientIndex { index: 0, count: 1 });
         let mut rng = rng();
         for _ in 0..2 {
             let op = generator.next(&mut rng);
-            let completion = answer(&op);
+            let completion = mock_response(&op);
             generator.observe(&op, &completion);
         }
         let op = generator.next(&mut rng);
@@ -324,7 +324,7 @@ mod tests {
         generator.observe(&op, &Completion::Fail(cause));
         let op = generator.next(&mut rng);
         assert_eq!(op.function, "unlock");
-        let completion = answer(&op);
+        let completion = mock_response(&op);
         generator.observe(&op, &completion);
         assert_eq!(generator.next(&mut rng).function, "grant");
     }

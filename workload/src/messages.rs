@@ -229,10 +229,10 @@ impl Messages {
     /// Makes the next operation of a queue's consumer.
     fn consume(&self) -> Op {
         let Some(value) = &self.received else {
-            return self.on_object(self.take_request(), Value::Null, Body::of_type(self.take_request()));
+            return self.single_object_op(self.take_request(), Value::Null, Body::of_type(self.take_request()));
         };
         let body = Body::of_type("ack").with("value", json!(value));
-        self.on_object("ack", Value::map([("value", value.clone())]), body)
+        self.single_object_op("ack", Value::map([("value", value.clone())]), body)
     }
 
     /// Makes the transactions of `append` write registers instead.
@@ -246,7 +246,7 @@ impl Messages {
         self
     }
 
-    fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
         // Half of the accesses go to the first fifth of the keys, so that transactions conflict.
         let among = if rng.random_bool(0.5) { keys.div_ceil(5) } else { keys };
@@ -258,7 +258,7 @@ impl Messages {
     }
 
     /// Moves on from the keys that a transaction filled, or found to be full.
-    fn leave_full_lists(&mut self, steps: &Value) {
+    fn rotate_full_lists(&mut self, steps: &Value) {
         let keys = u64::from(self.settings.keys.get());
         for step in steps.as_elements().unwrap_or_default() {
             let Some([function, Value::Text(key), value]) = step.as_elements() else {
@@ -282,7 +282,7 @@ impl Messages {
         }
     }
 
-    fn any_transfer(&self, rng: &mut ChaCha8Rng) -> Op {
+    fn random_transfer(&self, rng: &mut ChaCha8Rng) -> Op {
         let from = rng.random_range(0..ACCOUNTS);
         let to = (from + rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
         // Funded accounts must not be overdrawn, which a steady flow would soon do.
@@ -306,7 +306,7 @@ impl Messages {
     }
 
     /// Makes an operation on the single object of the workload.
-    fn on_object(&self, function: &'static str, input: Value, body: Body) -> Op {
+    fn single_object_op(&self, function: &'static str, input: Value, body: Body) -> Op {
         self.op(function, self.workload.name(), input, body)
     }
 
@@ -333,7 +333,7 @@ impl Messages {
         let (from, to) = (i64::from(from), i64::from(to));
         let moved = Value::map([("from", from.into()), ("to", to.into()), ("amount", amount.into())]);
         let body = Body::of_type("transfer").with("from", from).with("to", to);
-        self.on_object("transfer", Value::map([("value", moved)]), body.with("amount", amount))
+        self.single_object_op("transfer", Value::map([("value", moved)]), body.with("amount", amount))
     }
 
     /// Makes a transaction of these steps, each with its key.
@@ -356,18 +356,18 @@ impl Messages {
         self.op("txn", key, Value::List(input), Body::of_type("txn").with("txn", sent))
     }
 
-    fn any_step(&mut self, rng: &mut ChaCha8Rng) -> (String, StepKind) {
-        let key = self.any_key(rng);
+    fn random_step(&mut self, rng: &mut ChaCha8Rng) -> (String, StepKind) {
+        let key = self.random_key(rng);
         match rng.random_bool(1.0 - self.read_share.unwrap_or(0.5)) {
             true => (key, StepKind::Write(self.values.fresh())),
             false => (key, StepKind::Read),
         }
     }
 
-    fn any_txn(&mut self, rng: &mut ChaCha8Rng) -> Op {
+    fn random_txn(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let range_writes = self.rotation.as_ref().and_then(KeyRotation::range_writes);
         let Some(keys) = range_writes.and_then(|writes| ranges::draw_range(writes, rng)) else {
-            let steps = Vec::from_iter((0..rng.random_range(1..=STEPS_MAX)).map(|_| self.any_step(rng)));
+            let steps = Vec::from_iter((0..rng.random_range(1..=STEPS_MAX)).map(|_| self.random_step(rng)));
             return self.txn(&steps);
         };
 
@@ -379,14 +379,14 @@ impl Messages {
                     let key = keys[rng.random_range(0..keys.len())].clone();
                     steps.push((key, StepKind::Write(self.values.fresh())));
                 }
-                Statement::Other => steps.push(self.any_step(rng)),
+                Statement::Other => steps.push(self.random_step(rng)),
             }
         }
         self.txn(&steps)
     }
 
     /// Notes the value of a register that this client has read or written.
-    fn see(&mut self, key: &str, value: i64) {
+    fn remember_value(&mut self, key: &str, value: i64) {
         let before = self
             .seen
             .insert(key.to_owned(), value)
@@ -395,7 +395,7 @@ impl Messages {
     }
 
     /// Returns the steps of a transaction with the results of its reads, and with the keys as in the history.
-    fn lists(&self, op: &Op, answer: &Value) -> Result<Value, BadReply> {
+    fn parse_txn_results(&self, op: &Op, answer: &Value) -> Result<Value, BadReply> {
         let (Value::List(steps), Value::List(answers)) = (&op.input, answer) else {
             return Err(BadReply(
                 "the response to a transaction must contain its steps".to_owned(),
@@ -433,7 +433,7 @@ impl Messages {
             },
             (_, "read" | "dequeue" | "receive") => field("value"),
             (_, "generate") => field("id"),
-            (_, "txn") => self.lists(op, &field("txn")?),
+            (_, "txn") => self.parse_txn_results(op, &field("txn")?),
             (_, "cas") => Ok(Value::map([("swapped", true.into())])),
             _ => Ok(Value::Null),
         }
@@ -441,7 +441,7 @@ impl Messages {
 }
 
 /// Returns the sum of the balances that a read shows.
-fn total(accounts: &Value) -> i64 {
+fn total_balance(accounts: &Value) -> i64 {
     let add = |sum: i64, balance: &Value| sum.saturating_add(balance.as_int().unwrap_or(0));
     match accounts {
         Value::Map(balances) => balances.iter().map(|(_, balance)| balance).fold(0, add),
@@ -496,11 +496,11 @@ impl Generator for Messages {
         };
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
         let drawn = Function::draw(&there, rng);
-        let key = self.any_key(rng);
+        let key = self.random_key(rng);
         match (self.workload, drawn.unwrap_or("read")) {
-            (Workload::Append, _) => self.any_txn(rng),
+            (Workload::Append, _) => self.random_txn(rng),
             (Workload::Bank, _) if self.opening_total.is_none() => self.read(&key),
-            (Workload::Bank, "transfer") => self.any_transfer(rng),
+            (Workload::Bank, "transfer") => self.random_transfer(rng),
             (_, "cas") => match self.seen.get(&key).copied() {
                 Some(expect) => self.swap(&key, expect),
                 // The client knows no value to compare with yet.
@@ -527,11 +527,11 @@ impl Generator for Messages {
             // lost.
             Workload::Queue if self.is_empty && !self.defers_drain => {
                 let input = Value::map([("via", self.take_request().into())]);
-                self.on_object("drain", input, Body::of_type(self.take_request()))
+                self.single_object_op("drain", input, Body::of_type(self.take_request()))
             }
             Workload::Queue => self.consume(),
-            Workload::UniqueIds => self.on_object("generate", Value::Null, Body::of_type("generate")),
-            _ => self.on_object("read", Value::Null, Body::of_type("read")),
+            Workload::UniqueIds => self.single_object_op("generate", Value::Null, Body::of_type("generate")),
+            _ => self.single_object_op("read", Value::Null, Body::of_type("read")),
         }
     }
 
@@ -547,12 +547,12 @@ impl Generator for Messages {
             Workload::Append => self.txn(&[(key.to_owned(), StepKind::Write(value))]),
             Workload::Counter => {
                 let input = Value::map([("value", 1.into())]);
-                self.on_object("add", input, Body::of_type("add").with("delta", 1))
+                self.single_object_op("add", input, Body::of_type("add").with("delta", 1))
             }
-            Workload::Queue => self.on_object("enqueue", input, Body::of_type("enqueue").with("value", value)),
+            Workload::Queue => self.single_object_op("enqueue", input, Body::of_type("enqueue").with("value", value)),
             Workload::UniqueIds => self.read(key),
             Workload::Bank => self.transfer(0, 1, 1),
-            _ => self.on_object("add", input, Body::of_type("add").with("element", value)),
+            _ => self.single_object_op("add", input, Body::of_type("add").with("element", value)),
         }
     }
 
@@ -590,12 +590,12 @@ impl Generator for Messages {
         };
         match (self.workload, op.function) {
             (Workload::Register, "read") => match reply.output.as_int() {
-                Some(value) => self.see(&op.key, value),
+                Some(value) => self.remember_value(&op.key, value),
                 None => drop(self.seen.remove(&op.key)),
             },
             (Workload::Register, _) => {
                 if let Some(written) = op.input.get("value").and_then(Value::as_int) {
-                    self.see(&op.key, written);
+                    self.remember_value(&op.key, written);
                 }
             }
             (Workload::Queue, "dequeue" | "receive" | "drain") => {
@@ -607,8 +607,8 @@ impl Generator for Messages {
                 self.is_drained = self.is_empty && (op.function == "drain" || self.defers_drain);
                 self.received = value.filter(|_| self.supports("ack")).cloned();
             }
-            (Workload::Append, _) => self.leave_full_lists(&reply.output),
-            (Workload::Bank, "read") => self.opening_total = self.opening_total.or(Some(total(&reply.output))),
+            (Workload::Append, _) => self.rotate_full_lists(&reply.output),
+            (Workload::Bank, "read") => self.opening_total = self.opening_total.or(Some(total_balance(&reply.output))),
             _ => {}
         }
     }

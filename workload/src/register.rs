@@ -125,7 +125,7 @@ impl Register {
         }
     }
 
-    fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> String {
         let keys = u64::from(self.settings.keys.get());
         let generation = self
             .settings
@@ -135,7 +135,7 @@ impl Register {
     }
 
     fn swap(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let any = self.any_key(rng);
+        let any = self.random_key(rng);
         let on_last = rng.random_range(0..100) < SWAPS_ON_LAST_KEY_PERCENT;
         let key = self.last_key.clone().filter(|_| on_last).unwrap_or(any);
         self.swap_key(key)
@@ -173,12 +173,12 @@ impl Register {
     /// Encodes a value as decimal text, readable with etcdctl, with trailing padding.
     fn encode(&self, value: i64) -> Bytes {
         let mut text = value.to_string().into_bytes();
-        text.resize(text.len().max(self.length_of(value)), b' ');
+        text.resize(text.len().max(self.min_encoded_length(value)), b' ');
         text.into()
     }
 
     /// Returns the minimum length of a value's encoding, in bytes.
-    fn length_of(&self, value: i64) -> usize {
+    fn min_encoded_length(&self, value: i64) -> usize {
         let length = u64::from(self.settings.value_bytes) * (value.unsigned_abs() % LENGTHS) / (LENGTHS - 1);
         usize::try_from(length).unwrap_or(0)
     }
@@ -193,7 +193,7 @@ impl Register {
             .and_then(|text| text.parse::<i64>().ok());
         let is_encoded = |number: &i64| {
             number.to_string().as_bytes() == digits
-                && bytes.len() == digits.len().max(self.length_of(*number))
+                && bytes.len() == digits.len().max(self.min_encoded_length(*number))
                 && is_blank(padding)
         };
         match number.filter(is_encoded) {
@@ -251,12 +251,12 @@ impl Generator for Register {
         let total = u64::from(reads) + u64::from(writes) + u64::from(swaps) + u64::from(deletes);
         let draw = rng.random_range(0..total.max(1));
         let op = if total == 0 || draw < u64::from(reads) {
-            self.read(&self.any_key(rng))
+            self.read(&self.random_key(rng))
         } else if draw < u64::from(reads) + u64::from(writes) {
-            let key = self.any_key(rng);
+            let key = self.random_key(rng);
             self.write(&key)
         } else if draw >= total - u64::from(deletes) {
-            self.delete(&self.any_key(rng))
+            self.delete(&self.random_key(rng))
         } else {
             self.swap(rng)
         };
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_and_requests_have_their_written_form() {
+    fn inputs_and_requests_have_expected_format() {
         let mut register = register(RegisterSettings::default());
         let read = register.read("k3");
         assert_eq!(read.input, Value::map([("key", "k3".into())]));
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_expects_what_the_client_saw_and_reads_otherwise() {
+    fn cas_expects_last_seen_value_or_falls_back_to_read() {
         let (_, op) = swap_after(Value::Int(41));
         assert_eq!(
             op.input,
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_understood() {
+    fn parses_responses() {
         let (register, swap) = swap_after(Value::Int(41));
         let read = register.read("k0");
         let shown = |kvs| register.understand(&read, &Response::Range(range_response(kvs)));
@@ -473,7 +473,7 @@ mod tests {
 
     /// A phantom must reach the checker: a value that no client wrote is an output, and never taken for a number.
     #[test]
-    fn values_that_nobody_wrote_stay_as_they_are() {
+    fn unrecognized_values_are_recorded_verbatim() {
         let register = register(RegisterSettings::default());
         let read = register.read("k0");
         for text in ["", "WALUE0150", "007", "+7", " 7", "-0", "99999999999999999999"] {
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_another_shape_are_not_understood() {
+    fn rejects_responses_of_wrong_shape() {
         use pb::response_op::Response as Part;
         let (register, swap) = swap_after(Value::Int(41));
         let read = register.read("k0");
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mix_is_kept() {
+    fn operations_follow_configured_mix() {
         let mut register = register(RegisterSettings::default());
         let rng = &mut rng(5);
         let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_of_nothing_reads() {
+    fn all_zero_mix_generates_reads() {
         let mix = Mix {
             reads: 0,
             writes: 0,
@@ -569,7 +569,7 @@ mod tests {
 
     /// A store with one client that never loses anything: most swaps on the value just seen succeed.
     #[test]
-    fn swaps_succeed_when_nobody_interferes() {
+    fn cas_succeeds_without_contention() {
         let mut register = register(RegisterSettings::default());
         let rng = &mut rng(3);
         let mut store: BTreeMap<String, Value> = BTreeMap::new();
@@ -621,7 +621,7 @@ mod tests {
         }
 
         #[test]
-        fn the_same_stream_gives_the_same_operations(seed: u64) {
+        fn seed_determines_operations(seed: u64) {
             let make = || {
                 let mut register = register(RegisterSettings::default());
                 let rng = &mut rng(seed);
@@ -632,7 +632,7 @@ mod tests {
 
         /// Any response of a node is parsed or rejected, without a panic.
         #[test]
-        fn no_answer_panics(key in ".*", value in proptest::collection::vec(any::<u8>(), 0..40), succeeded: bool, parts in 0_usize..3) {
+        fn parsing_arbitrary_response_never_panics(key in ".*", value in proptest::collection::vec(any::<u8>(), 0..40), succeeded: bool, parts in 0_usize..3) {
             let (register, swap) = swap_after(Value::Int(1));
             let read = register.read("k0");
             let one = mvccpb::KeyValue { key: key.into(), value: value.into(), ..mvccpb::KeyValue::default() };

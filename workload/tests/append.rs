@@ -140,7 +140,7 @@ impl Client for Fake {
 }
 
 /// Returns the operations recorded in ten seconds of work on such a node.
-fn worked(habit: Habit) -> Vec<(Value, Completion)> {
+fn run_workload(habit: Habit) -> Vec<(Value, Completion)> {
     support::run(async {
         let world = World::new(7);
         let memory = Memory::default();
@@ -193,9 +193,9 @@ fn appends(input: &Value) -> bool {
 }
 
 #[test]
-fn one_client_alone_reads_what_it_appended() {
+fn single_client_reads_its_own_appends() {
     let mut lists: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-    for (input, completion) in worked(Habit::Healthy) {
+    for (input, completion) in run_workload(Habit::Healthy) {
         let Completion::Ok(reply) = completion else {
             panic!("{completion:?}")
         };
@@ -214,7 +214,7 @@ fn one_client_alone_reads_what_it_appended() {
 
 #[test]
 fn a_put_without_an_answer_is_indeterminate_and_a_read_is_not() {
-    for (input, completion) in worked(Habit::Silent) {
+    for (input, completion) in run_workload(Habit::Silent) {
         match completion {
             Completion::Ok(_) => assert!(!appends(&input)),
             Completion::Info(cause) => {
@@ -227,8 +227,8 @@ fn a_put_without_an_answer_is_indeterminate_and_a_read_is_not() {
 }
 
 #[test]
-fn one_that_finds_its_keys_changed_each_time_fails() {
-    for (input, completion) in worked(Habit::Contended) {
+fn transaction_fails_after_repeated_conflicts() {
+    for (input, completion) in run_workload(Habit::Contended) {
         match completion {
             Completion::Ok(_) => assert!(!appends(&input)),
             Completion::Fail(cause) => {

@@ -316,7 +316,7 @@ fn run_work(seed: u64, habits: &[(u64, Habit)], seconds: u64, stop_ms: Option<u6
 }
 
 #[test]
-fn a_healthy_node_is_worked_on_at_the_requested_rate() {
+fn worker_keeps_requested_rate_on_healthy_node() {
     let (report, operations) = run_work(1, &[], 60, None);
     assert!(
         (500..700).contains(&operations.len()),
@@ -341,7 +341,7 @@ fn a_healthy_node_is_worked_on_at_the_requested_rate() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_history_and_another_seed_another() {
+fn seed_determines_history() {
     let history = |seed| run_work(seed, &[(5_000, Habit::Silent), (9_000, Habit::Healthy)], 20, None).1;
     assert_eq!(history(4), history(4));
     assert_ne!(history(4), history(5));
@@ -376,7 +376,7 @@ fn an_indeterminate_operation_retires_its_process_and_a_failed_read_does_not() {
 }
 
 #[test]
-fn while_a_node_is_down_nothing_is_sent_and_afterwards_all_goes_on() {
+fn worker_pauses_while_node_is_down_then_resumes() {
     let (report, operations) = run_work(3, &[(2_000, Habit::Down), (6_000, Habit::Healthy)], 10, None);
     let at_ms = |operation: &Operation| operation.invoked_ns / 1_000_000;
     let refused: Vec<&Operation> = operations
@@ -408,7 +408,7 @@ fn a_client_that_forgets_its_deadline_does_not_hang_the_run() {
 }
 
 #[test]
-fn nonsense_is_indeterminate_and_a_refusal_is_definite() {
+fn malformed_response_is_indeterminate_and_rejection_is_definite() {
     let (report, operations) = run_work(5, &[(0, Habit::Nonsense)], 5, None);
     assert_eq!(report.counts.info, operations.len() as u64);
     let cause = operations[0].cause.as_ref().expect("a reason");
@@ -434,7 +434,7 @@ fn a_connection_that_breaks_is_indeterminate_for_writes() {
 }
 
 #[test]
-fn what_is_in_flight_when_the_time_is_over_is_awaited() {
+fn in_flight_operation_is_awaited_at_time_limit() {
     let (_, operations) = run_work(7, &[(0, Habit::Silent)], 10, None);
     let last = operations.last().expect("operations");
     assert!(last.completed.is_some());
@@ -480,7 +480,7 @@ fn run_liveness_of(
 }
 
 #[test]
-fn progress_is_one_write_and_one_read() {
+fn liveness_check_does_one_write_and_one_read() {
     let (progress, operations) = run_liveness(&[], 10);
     assert_eq!(progress.write_after, Some(Duration::from_millis(10)));
     assert_eq!(progress.read_after, Some(Duration::from_millis(20)));
@@ -495,7 +495,7 @@ fn progress_is_one_write_and_one_read() {
 }
 
 #[test]
-fn progress_is_waited_for_with_operations_of_their_own() {
+fn liveness_check_retries_with_fresh_values() {
     let (progress, operations) = run_liveness(&[(0, Habit::Silent), (2_500, Habit::Healthy)], 10);
     let after = progress.read_after.expect("a read in the end");
     assert!(
@@ -511,7 +511,7 @@ fn progress_is_waited_for_with_operations_of_their_own() {
 }
 
 #[test]
-fn a_node_that_never_answers_violates_progress_and_is_named() {
+fn liveness_violation_names_unresponsive_node() {
     let (progress, operations) = run_liveness(&[(0, Habit::Silent)], 5);
     assert_eq!((progress.write_after, progress.read_after), (None, None));
     assert!(operations.len() <= 6, "bounded: {}", operations.len());
@@ -531,7 +531,7 @@ fn a_node_that_never_answers_violates_progress_and_is_named() {
 
 /// Skipped operations count as answered, but retries of an operation that was not skipped do not.
 #[test]
-fn a_node_that_never_answers_is_not_excused_by_what_is_left_out() {
+fn skipped_operations_do_not_hide_unresponsive_node() {
     let (progress, operations) = run_liveness_of(&[(0, Habit::Silent)], 5, Some(&BTreeSet::from([0])));
     assert_eq!((progress.write_after, progress.read_after), (None, None));
     assert!(operations.len() > 1, "it is asked again");
@@ -577,7 +577,7 @@ fn every_key_is_read_once_at_the_end() {
 }
 
 #[test]
-fn final_reads_wait_for_the_node_and_not_for_one_key() {
+fn final_reads_wait_for_node_but_not_for_failing_key() {
     let (reads, operations) = run_final_reads(&[(0, Habit::Down), (1_000, Habit::Healthy)], &["k3"]);
     assert_eq!(reads.read.len(), 9);
     assert_eq!(reads.unread, ["k3".to_owned()].into());

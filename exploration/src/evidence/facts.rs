@@ -67,7 +67,7 @@ pub(super) struct ReportedFacts {
 
 impl ReportedFacts {
     /// Adds an event of a node; `node` is its state before the event.
-    pub fn learn(&mut self, node: &Node, at: u64, stamped: &Stamped) {
+    pub fn record_event(&mut self, node: &Node, at: u64, stamped: &Stamped) {
         let own = match stamped.evidence {
             Evidence::Boot { member, .. } => member,
             _ => node.member,
@@ -94,10 +94,10 @@ impl ReportedFacts {
                     } else if vote.voted_for == member {
                         self.stood.entry((vote.term, member)).or_insert((at, None));
                     }
-                    self.vote(vote.term, vote.voted_for, member, at);
+                    self.record_vote(vote.term, vote.voted_for, member, at);
                 }
                 if let Some(last) = last {
-                    self.hold(member, last.term, last.index, at);
+                    self.record_durable(member, last.term, last.index, at);
                 }
             }
             Evidence::Vote {
@@ -105,7 +105,7 @@ impl ReportedFacts {
                 voted_for,
                 committed,
             } => {
-                self.vote(term, voted_for, own, at);
+                self.record_vote(term, voted_for, own, at);
                 if voted_for != own {
                     return;
                 }
@@ -124,14 +124,14 @@ impl ReportedFacts {
             }
             Evidence::Persist { to, term, chain, .. } => {
                 self.chains.entry((to, term)).or_insert(chain);
-                self.hold(own, term, to, at);
+                self.record_durable(own, term, to, at);
             }
             Evidence::Snapshot { origin, last, .. } if origin != SnapshotOrigin::Built => {
-                self.hold(own, last.term, last.index, at);
+                self.record_durable(own, last.term, last.index, at);
             }
             Evidence::Commit { index, .. } => {
                 if let Some(term) = node.leads {
-                    grow(self.committed.entry(term).or_default(), index, at);
+                    record_index_time(self.committed.entry(term).or_default(), index, at);
                 }
             }
             _ => {}
@@ -149,15 +149,15 @@ impl ReportedFacts {
         });
     }
 
-    fn vote(&mut self, term: Term, candidate: MemberId, voter: MemberId, at: u64) {
+    fn record_vote(&mut self, term: Term, candidate: MemberId, voter: MemberId, at: u64) {
         let votes = self.votes.entry((term, candidate)).or_default();
         if !votes.iter().any(|(known, _)| *known == voter) {
             votes.push((voter, at));
         }
     }
 
-    fn hold(&mut self, member: MemberId, term: Term, index: LogIndex, at: u64) {
-        grow(self.durable.entry((member, term)).or_default(), index, at);
+    fn record_durable(&mut self, member: MemberId, term: Term, index: LogIndex, at: u64) {
+        record_index_time(self.durable.entry((member, term)).or_default(), index, at);
     }
 
     /// Returns the node of a member.
@@ -174,7 +174,7 @@ impl ReportedFacts {
     }
 
     /// Returns the last entry with which a member stood for election.
-    pub fn stood(&self, term: Term, member: MemberId, by: u64) -> Option<LastEntry> {
+    pub fn candidate_last_entry(&self, term: Term, member: MemberId, by: u64) -> Option<LastEntry> {
         let (at, last) = self.stood.get(&(term, member))?;
         (*at <= by).then_some(*last)
     }
@@ -196,7 +196,7 @@ impl ReportedFacts {
     }
 
     /// Returns the term of an entry in the log of a term's leader; `None` if it is unknown.
-    pub fn sent(&self, leads: Term, index: LogIndex) -> Option<Term> {
+    pub fn term_in_leader_log(&self, leads: Term, index: LogIndex) -> Option<Term> {
         let log = self.led.get(&leads)?.log.as_ref()?;
         if index < log.next() {
             log.term_ever(index)
@@ -211,8 +211,8 @@ impl ReportedFacts {
     }
 
     /// Returns true if a member ever durably had an entry of a term and all entries before it.
-    pub fn held(&self, member: MemberId, term: Term, index: LogIndex, by: u64) -> bool {
-        reaches(self.durable.get(&(member, term)), index, by)
+    pub fn was_durable_on(&self, member: MemberId, term: Term, index: LogIndex, by: u64) -> bool {
+        had_reached_index(self.durable.get(&(member, term)), index, by)
     }
 
     /// Returns true if the leader of a term up to `upto` committed this entry.
@@ -222,7 +222,8 @@ impl ReportedFacts {
         }
         let mut leaders = self.committed.range(term..=upto).rev();
         leaders.any(|(leads, since)| {
-            reaches(Some(since), index, by) && self.sent(*leads, index).is_none_or(|sent| sent == term)
+            had_reached_index(Some(since), index, by)
+                && self.term_in_leader_log(*leads, index).is_none_or(|sent| sent == term)
         })
     }
 
@@ -233,7 +234,7 @@ impl ReportedFacts {
 
     /// Returns the first time at which an entry of `member` certainly existed: when its leader had it durably or, if
     /// `member` is the leader, when the first follower had.
-    pub fn made(&self, term: Term, index: LogIndex, member: MemberId) -> Option<u64> {
+    pub fn first_known_time(&self, term: Term, index: LogIndex, member: MemberId) -> Option<u64> {
         let leader = self.led.get(&term)?.by;
         let counts = |other: MemberId| other != member && (other == leader || leader == member);
         let others = self.durable.iter();
@@ -263,13 +264,13 @@ impl ReportedFacts {
     }
 }
 
-fn grow(since: &mut IndexTimes, index: LogIndex, at: u64) {
+fn record_index_time(since: &mut IndexTimes, index: LogIndex, at: u64) {
     if since.last().is_none_or(|(last, _)| *last < index) {
         since.push((index, at));
     }
 }
 
-fn reaches(since: Option<&IndexTimes>, index: LogIndex, by: u64) -> bool {
+fn had_reached_index(since: Option<&IndexTimes>, index: LogIndex, by: u64) -> bool {
     let since = since.map(Vec::as_slice).unwrap_or_default();
     let at = since.partition_point(|(last, _)| *last < index);
     since.get(at).is_some_and(|(_, at)| *at <= by)

@@ -11,6 +11,7 @@
 mod action;
 mod explain;
 mod facts;
+mod mismatch;
 mod node;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,7 +111,7 @@ impl Validator {
             };
             self.validated.check(&said, node, *number, at_ns, stamped);
         }
-        self.facts.learn(known, at_ns, stamped);
+        self.facts.record_event(known, at_ns, stamped);
         known.observe(stamped);
         *number += 1;
     }
@@ -133,7 +134,7 @@ impl ValidationResult {
             }
             Ok(Explanation::Missing(member)) => self.incomplete.extend(said.facts.node(member)),
             Ok(Explanation::Within) => {}
-            Err(expected) => {
+            Err(mismatch) => {
                 self.unexplained += 1;
                 if self.first.as_ref().is_none_or(|first| at_ns < first.at_ns) {
                     self.first = Some(Unexplained {
@@ -142,7 +143,7 @@ impl ValidationResult {
                         place,
                         at_ns,
                         said: describe_event(&stamped.evidence, said.facts),
-                        expected,
+                        expected: mismatch.to_string(),
                     });
                 }
             }
@@ -162,7 +163,7 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validatio
     let mut ends = EvidenceEnds::default();
     for (index, (node, _, events)) in incarnations.iter().enumerate() {
         for stamped in *events {
-            facts.learn(&known, stamped.time_ns, stamped);
+            facts.record_event(&known, stamped.time_ns, stamped);
             known.observe(stamped);
         }
         let next = incarnations.get(index + 1).filter(|(other, _, _)| other == node);
@@ -239,7 +240,7 @@ impl EvidenceEnds {
     fn truncated_nodes(&self, facts: &ReportedFacts) -> BTreeSet<NodeId> {
         // If the next incarnation starts with entries that were created later, the evidence did not reach the end.
         let crashed = self.crashed.iter().filter(|(_, member, at, (then, last))| {
-            let made = facts.made(last.term, last.index, *member);
+            let made = facts.first_known_time(last.term, last.index, *member);
             made.is_some_and(|made| (at.saturating_add(UNFLUSHED_MAX)..*then).contains(&made))
         });
         let end = self.last.iter().map(|(_, _, at)| *at).max().unwrap_or_default();

@@ -40,7 +40,7 @@ impl Node {
 
     /// Returns the configurations that may have been active at the node's last decision. It may have appended a newer
     /// one since.
-    pub fn in_force(&self) -> impl Iterator<Item = &Configuration> {
+    pub fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
             .rev()
@@ -59,9 +59,9 @@ impl Node {
                 self.state = before.state;
             }
             Evidence::Snapshot { origin, last, .. } if *origin != SnapshotOrigin::Built => {
-                self.take_as_committed(last.index);
+                self.mark_committed(last.index);
             }
-            Evidence::Commit { index, .. } => self.take_as_committed(*index),
+            Evidence::Commit { index, .. } => self.mark_committed(*index),
             Evidence::ReadBegun { read } => {
                 self.reads.insert(*read, stamped.time_ns);
                 if self.reads.len() > READS_MAX {
@@ -77,7 +77,7 @@ impl Node {
         self.state.hear(&stamped.evidence);
     }
 
-    fn take_as_committed(&mut self, index: LogIndex) {
+    fn mark_committed(&mut self, index: LogIndex) {
         self.committed = self.committed.max(Some(index));
         self.committed_ever = self.committed_ever.max(self.committed);
     }

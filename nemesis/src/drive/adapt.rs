@@ -7,6 +7,12 @@
 //! - At the end of a kill, pause or isolation of the leader, until another node has taken over.
 //! - While a fault is slow to undo, as when a node restarts slowly.
 //!
+//! ```text
+//! planned   pause the leader from 1 s to 3 s; the next fault starts at 4 s
+//! observed  another node takes over at 6 s
+//! actual    the pause ends at 7 s, one second after the failover; the next fault starts at 8 s
+//! ```
+//!
 //! A store that never fails over looks like one that is slow to. So each wait has a bound, and after the first timeout
 //! the driver stops waiting for that event.
 
@@ -18,7 +24,7 @@ use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::{FaultKind, NodeId};
 
 use super::{Driver, STOP_POLL_INTERVAL};
-use crate::resolve::list;
+use crate::resolve::format_nodes;
 use crate::target::{Effect, NemesisRecorder, Target};
 
 /// The time for which a fault continues after a failover, so that clients use the old and the new leader at once.
@@ -82,12 +88,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Waits until the store is ready for a step.
     pub(super) async fn await_recovery(&mut self, number: u32) {
         // An active fault may be what keeps the store from serving.
-        let Some(timing) = self.timing.as_deref().filter(|_| self.running.is_empty()) else {
+        let Some(timing) = self.timing.as_deref().filter(|_| self.active.is_empty()) else {
             return;
         };
         let (store, Some(within)) = (timing.store, timing.recovery_within) else {
             return;
         };
+
         let since = match self.step(number).fault.kind() {
             // A fault on the leader needs a leader.
             _ if timing.failover_within.is_some() => Some(timing.healed),
@@ -95,6 +102,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             _ => None,
         };
         let has_recovered = || !store.is_starting() && since.is_none_or(|since| store.has_acknowledged(since, &[]));
+
         if !self.pause_schedule(within, has_recovered).await
             && let Some(timing) = &mut self.timing
         {
@@ -108,47 +116,56 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Ends an active step whose time is over, after a failover if one is due.
     pub(super) async fn finish_on_time(&mut self, index: usize) {
-        let kind = self.step(self.running[index].number).fault.kind();
+        let kind = self.step(self.active[index].number).fault.kind();
         self.await_failover(index, kind).await;
+
         let before = self.now();
-        self.finish(index).await;
+        self.finish_step(index).await;
         let now = self.now();
+
         if let Some(timing) = &mut self.timing {
             timing.healed = now;
             if kind == FaultKind::Kill {
                 timing.restarted = now;
             }
-            self.extend(now.saturating_sub(before + UNDO_ALLOWANCE));
+            self.delay_schedule(now.saturating_sub(before + UNDO_ALLOWANCE));
         }
     }
 
+    /// Keeps a fault on a single node active until another node has taken over.
     async fn await_failover(&mut self, index: usize, kind: FaultKind) {
         let Some(timing) = self.timing.as_deref() else { return };
         let (store, Some(within)) = (timing.store, timing.failover_within) else {
             return;
         };
-        let active = &self.running[index];
+
+        let active = &self.active[index];
         let nodes = active.nodes.clone();
         let started = active.started;
         let can_fail_over = matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Isolate)
             && matches!(active.effect, Effect::Proved(_))
             && nodes.len() == 1
             && self.target.nodes().len() > 1;
-        // After one of each kind, holds may take a third of the run.
+
+        // The first fault of each kind may always be held. Later ones are held only while the total delay is less than
+        // a third of the run so far.
         let scheduled = self.now().saturating_sub(self.began);
         let has_time = !timing.held.contains(&kind) || timing.delay * 2 < scheduled;
+
         // Either sign is enough. Clients may stay with a deposed leader, and an isolated one may keep naming itself.
         let has_failed_over =
             || store.leader().is_some_and(|leader| !nodes.contains(&leader)) || store.has_acknowledged(started, &nodes);
         if !can_fail_over || !has_time || has_failed_over() {
             return;
         }
+
         let is_in_time = self.pause_schedule(within, has_failed_over).await;
         let took = self.now().saturating_sub(started).as_secs_f64();
-        let nodes = list(&nodes);
+        let nodes = format_nodes(&nodes);
         let Some(timing) = self.timing.as_mut().filter(|_| !self.stop.load(Ordering::Relaxed)) else {
             return;
         };
+
         timing.held.insert(kind);
         if is_in_time {
             store.notice(&format!(
@@ -170,19 +187,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let mut waited = Duration::ZERO;
         while !is_done() && !self.stop.load(Ordering::Relaxed) {
             if waited >= within {
-                self.extend(waited);
+                self.delay_schedule(waited);
                 return false;
             }
             E::Runtime::sleep(STOP_POLL_INTERVAL).await;
             waited = self.now().saturating_sub(began);
         }
-        self.extend(waited);
+
+        self.delay_schedule(waited);
         true
     }
 
     /// Moves all remaining times of the schedule.
-    fn extend(&mut self, by: Duration) {
-        let ends = self.running.iter_mut().map(|active| &mut active.ends);
+    fn delay_schedule(&mut self, by: Duration) {
+        let ends = self.active.iter_mut().map(|active| &mut active.ends);
         let delay = self.timing.as_mut().map(|timing| &mut timing.delay);
         for time in ends.chain(delay).chain([&mut self.began, &mut self.end]) {
             *time = time.saturating_add(by);

@@ -15,13 +15,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.triggers.as_ref()?.requests()
     }
 
-    pub(super) async fn serve(&mut self, request: Request) {
+    pub(super) async fn handle_request(&mut self, request: Request) {
         match request {
             Request::Start(fault) => self.start_requested(fault).await,
             Request::Stop(fault) => {
-                let is_it = |number| self.requested.get(number).is_some_and(|one| Arc::ptr_eq(one, &fault));
-                if let Some(index) = self.running.iter().position(|running| is_it(&running.number)) {
-                    self.finish(index).await;
+                let is_requested_fault =
+                    |number| self.requested.get(number).is_some_and(|one| Arc::ptr_eq(one, &fault));
+                if let Some(index) = self.active.iter().position(|active| is_requested_fault(&active.number)) {
+                    self.finish_step(index).await;
                 }
             }
         }

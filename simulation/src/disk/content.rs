@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::long::{LONG, LongReadBuffer};
+use super::read_buffer::{LONG, LongReadBuffer};
 
 /// Unit of allocation, in bytes.
 const PAGE: u64 = 4096;
@@ -42,15 +42,15 @@ impl Extent {
     }
 
     /// Returns the indexes of those bytes that lie in a range; empty if none do.
-    fn part(&self, range: &Range<u64>) -> Range<usize> {
+    fn indexes_in_range(&self, range: &Range<u64>) -> Range<usize> {
         let from = range.start.clamp(self.at, self.end());
         let to = range.end.clamp(from, self.end());
         (from - self.at) as usize..(to - self.at) as usize
     }
 
     /// Returns the part of the extent that lies in a range.
-    fn within(&self, range: &Range<u64>) -> Self {
-        let part = self.part(range);
+    fn clipped_to(&self, range: &Range<u64>) -> Self {
+        let part = self.indexes_in_range(range);
         Self {
             at: self.at + part.start as u64,
             bytes: self.bytes.slice(part),
@@ -72,16 +72,16 @@ impl Content {
     pub(crate) fn read(&self, offset: u64, length: usize) -> Bytes {
         let end = self.length.min(offset.saturating_add(length as u64));
         let range = offset..end.max(offset);
-        let extents = self.touched(&range);
+        let extents = self.overlapping_extents(&range);
         if let [extent] = extents
             && extent.at <= range.start
             && range.end <= extent.end()
         {
-            return extent.within(&range).bytes;
+            return extent.clipped_to(&range).bytes;
         }
         let length = (range.end - range.start) as usize;
         let parts = extents.iter().map(|extent| {
-            let part = extent.part(&range);
+            let part = extent.indexes_in_range(&range);
             ((extent.at + part.start as u64 - offset) as usize, &extent.bytes[part])
         });
         if length >= LONG {
@@ -97,8 +97,11 @@ impl Content {
     /// Returns contiguous bytes from `offset` on; empty in a hole.
     pub(crate) fn read_on(&self, offset: u64) -> Bytes {
         let range = offset..self.length.max(offset);
-        let extent = self.touched(&range).first().filter(|extent| extent.at <= offset);
-        extent.map(|extent| extent.within(&range).bytes).unwrap_or_default()
+        let extent = self
+            .overlapping_extents(&range)
+            .first()
+            .filter(|extent| extent.at <= offset);
+        extent.map(|extent| extent.clipped_to(&range).bytes).unwrap_or_default()
     }
 
     /// Merges small extents, so that reading the whole file is faster.
@@ -135,10 +138,10 @@ impl Content {
         if self.extents.last().is_none_or(|last| last.end() <= offset) {
             self.extents.push(written);
         } else {
-            let within = self.extents_in(&(offset..end));
+            let within = self.overlapping_extent_indexes(&(offset..end));
             let covered = &self.extents[within.clone()];
-            let before = covered.first().map(|first| first.within(&(0..offset)));
-            let behind = covered.last().map(|last| last.within(&(end..u64::MAX)));
+            let before = covered.first().map(|first| first.clipped_to(&(0..offset)));
+            let behind = covered.last().map(|last| last.clipped_to(&(end..u64::MAX)));
             let pieces = [before, Some(written), behind].into_iter().flatten();
             let pieces = pieces.filter(|piece| !piece.bytes.is_empty());
             self.extents.splice(within, pieces);
@@ -154,9 +157,9 @@ impl Content {
     /// Truncates or extends the file.
     pub(crate) fn set_len(&mut self, length: u64) {
         if length < self.length {
-            self.extents.truncate(self.extents_in(&(0..length)).end);
+            self.extents.truncate(self.overlapping_extent_indexes(&(0..length)).end);
             if let Some(last) = self.extents.last_mut() {
-                *last = last.within(&(0..length));
+                *last = last.clipped_to(&(0..length));
             }
         }
         self.length = length;
@@ -181,9 +184,9 @@ impl Content {
     }
 
     /// Flips one bit, unless it is in a hole.
-    pub(crate) fn flip(&mut self, byte: u64, bit: u8) {
+    pub(crate) fn flip_bit(&mut self, byte: u64, bit: u8) {
         if self.has_page(byte / PAGE) {
-            let within = self.extents_in(&(byte..byte + 1));
+            let within = self.overlapping_extent_indexes(&(byte..byte + 1));
             // Bytes that were never written in an allocated page are zeros, which can be flipped like others.
             let (at, mut bytes) = match self.extents.get(within.start).filter(|_| !within.is_empty()) {
                 Some(extent) => (extent.at, extent.bytes.to_vec()),
@@ -205,16 +208,16 @@ impl Content {
     }
 
     fn has_page(&self, page: u64) -> bool {
-        !self.touched(&(page * PAGE..(page + 1) * PAGE)).is_empty()
+        !self.overlapping_extents(&(page * PAGE..(page + 1) * PAGE)).is_empty()
     }
 
     /// Returns the extents that overlap a range.
-    fn touched(&self, range: &Range<u64>) -> &[Extent] {
-        &self.extents[self.extents_in(range)]
+    fn overlapping_extents(&self, range: &Range<u64>) -> &[Extent] {
+        &self.extents[self.overlapping_extent_indexes(range)]
     }
 
     /// Returns the indexes of these extents, or the position where they would be.
-    fn extents_in(&self, range: &Range<u64>) -> Range<usize> {
+    fn overlapping_extent_indexes(&self, range: &Range<u64>) -> Range<usize> {
         let first = self.extents.partition_point(|extent| extent.end() <= range.start);
         let count = self.extents[first..].partition_point(|extent| extent.at < range.end);
         first..first + count
@@ -265,7 +268,7 @@ mod tests {
 
     /// Compares it with a plain vector, over writes, truncations and flips around the edges of pages.
     #[test]
-    fn it_is_a_vector_of_bytes() {
+    fn content_behaves_like_byte_vector() {
         let mut content = Content::default();
         let mut twin: Vec<u8> = Vec::new();
         for step in 0..400_u64 {
@@ -276,7 +279,7 @@ mod tests {
                     twin.resize(offset as usize, 0);
                 }
                 6 if offset < content.len() && content.has_page(offset / PAGE) => {
-                    content.flip(offset, 3);
+                    content.flip_bit(offset, 3);
                     twin[offset as usize] ^= 8;
                 }
                 _ => {
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_take_no_room_and_clones_share() {
+    fn holes_are_unallocated_and_clones_share_memory() {
         let mut content = Content::default();
         content.set_len(64 << 20);
         assert_eq!(content.pages(), 0);
@@ -308,15 +311,15 @@ mod tests {
         assert_eq!(content.pages(), 1);
         assert_eq!(content.pages_added(5_000_000, 5_000), 1);
         let before = content.clone();
-        content.flip(5_000_000, 0);
+        content.flip_bit(5_000_000, 0);
         assert_eq!(before.read(5_000_000, 1), "x");
         assert_eq!(content.read(5_000_000, 1), "y");
-        content.flip(6_000_000, 0);
+        content.flip_bit(6_000_000, 0);
         assert_eq!(content.read(6_000_000, 1), [0_u8][..], "a hole has no bits");
     }
 
     #[test]
-    fn what_was_written_in_pieces_is_gathered() {
+    fn small_writes_are_coalesced() {
         let mut content = Content::default();
         let mut twin = content.clone();
         let sizes = [3, 1, 2_000, 5, 5, 0, 700, 900, 3_000, 3_000, 9];
@@ -341,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_at_once_is_read_without_a_copy() {
+    fn single_write_is_read_without_copying() {
         let mut content = Content::default();
         content.write(0, "head".into());
         let written = Bytes::from(vec![7; 10_000]);

@@ -8,8 +8,8 @@
 mod content;
 mod durable;
 mod image;
-mod long;
 mod power;
+mod read_buffer;
 mod settings;
 mod state;
 mod world;
@@ -68,7 +68,7 @@ impl Kernel {
 }
 
 impl SimDisk {
-    fn act<R>(&self, act: impl FnOnce(&mut DiskState) -> io::Result<R>) -> io::Result<R> {
+    fn access_if_alive<R>(&self, act: impl FnOnce(&mut DiskState) -> io::Result<R>) -> io::Result<R> {
         if !self.kernel.state().is_alive(self.owner) {
             self.kernel.report_action_after_crash(self.owner, "use its disk");
             return Err(io::Error::other("the machine is off"));
@@ -81,16 +81,16 @@ impl SimDisk {
     }
 
     /// Waits for the device, in true time.
-    async fn wait(&self, nanos: u64) {
+    async fn wait_for_device(&self, nanos: u64) {
         if nanos > 0 {
             sleep_true(&self.kernel, Duration::from_nanos(nanos)).await;
         }
     }
 
-    async fn change<R>(&self, act: impl FnOnce(&mut DiskState) -> io::Result<R>) -> io::Result<R> {
-        let delay = self.act(|disk| Ok(disk.draw_write()))?;
-        self.wait(delay).await;
-        self.act(act)
+    async fn write_after_delay<R>(&self, act: impl FnOnce(&mut DiskState) -> io::Result<R>) -> io::Result<R> {
+        let delay = self.access_if_alive(|disk| Ok(disk.draw_write_delay()))?;
+        self.wait_for_device(delay).await;
+        self.access_if_alive(act)
     }
 }
 
@@ -98,7 +98,7 @@ impl Disk for SimDisk {
     type File = SimFile;
 
     async fn open(&self, path: &str, mode: OpenMode) -> io::Result<SimFile> {
-        let inode = self.change(|disk| disk.open(path, mode)).await?;
+        let inode = self.write_after_delay(|disk| disk.open(path, mode)).await?;
         self.trace(inode, path.as_bytes());
         Ok(SimFile {
             disk: self.clone(),
@@ -110,65 +110,70 @@ impl Disk for SimDisk {
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.trace(0, from.as_bytes());
         self.trace(0, to.as_bytes());
-        self.change(|disk| disk.rename(from, to)).await
+        self.write_after_delay(|disk| disk.rename(from, to)).await
     }
 
     async fn remove(&self, path: &str) -> io::Result<()> {
         self.trace(0, path.as_bytes());
-        self.change(|disk| disk.remove(path)).await
+        self.write_after_delay(|disk| disk.remove(path)).await
     }
 
     async fn create_dir(&self, path: &str) -> io::Result<()> {
-        self.change(|disk| disk.create_dir(path)).await
+        self.write_after_delay(|disk| disk.create_dir(path)).await
     }
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        self.act(|disk| disk.list(folder))
+        self.access_if_alive(|disk| disk.list(folder))
     }
 
     async fn sync_dir(&self, folder: &str) -> io::Result<()> {
-        let (upto, (delay, end)) = self.act(|disk| Ok((disk.renames_made, disk.draw_sync())))?;
-        self.wait(delay).await;
-        self.trace(0, sync_name(end));
-        self.act(|disk| disk.end_sync_dir(folder, upto, end))
+        let (upto, (delay, end)) = self.access_if_alive(|disk| Ok((disk.renames_made, disk.draw_sync())))?;
+        self.wait_for_device(delay).await;
+        self.trace(0, sync_outcome_name(end));
+        self.access_if_alive(|disk| disk.complete_directory_sync(folder, upto, end))
     }
 }
 
 impl DiskFile for SimFile {
     async fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
-        let delay = self.disk.act(|disk| Ok(disk.draw_read()))?;
-        self.disk.wait(delay).await;
-        self.disk.act(|disk| disk.read(self.inode, offset, length))
+        let delay = self.disk.access_if_alive(|disk| Ok(disk.draw_read_delay()))?;
+        self.disk.wait_for_device(delay).await;
+        self.disk.access_if_alive(|disk| disk.read(self.inode, offset, length))
     }
 
     async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
-        self.needs_write()?;
+        self.ensure_writable()?;
         self.disk.trace(offset, &bytes);
-        self.disk.change(|disk| disk.write(self.inode, offset, &bytes)).await
+        self.disk
+            .write_after_delay(|disk| disk.write(self.inode, offset, &bytes))
+            .await
     }
 
     async fn sync_data(&self) -> io::Result<()> {
         let (upto, (delay, end)) = self
             .disk
-            .act(|disk| Ok((disk.inode(self.inode)?.changes_made, disk.draw_sync())))?;
-        self.disk.wait(delay).await;
-        self.disk.trace(self.inode, sync_name(end));
-        self.disk.act(|disk| disk.end_sync(self.inode, upto, end))
+            .access_if_alive(|disk| Ok((disk.inode(self.inode)?.changes_made, disk.draw_sync())))?;
+        self.disk.wait_for_device(delay).await;
+        self.disk.trace(self.inode, sync_outcome_name(end));
+        self.disk
+            .access_if_alive(|disk| disk.complete_sync(self.inode, upto, end))
     }
 
     async fn set_len(&self, length: u64) -> io::Result<()> {
-        self.needs_write()?;
+        self.ensure_writable()?;
         self.disk.trace(length, b"set length");
-        self.disk.change(|disk| disk.set_len(self.inode, length)).await
+        self.disk
+            .write_after_delay(|disk| disk.set_len(self.inode, length))
+            .await
     }
 
     async fn len(&self) -> io::Result<u64> {
-        self.disk.act(|disk| Ok(disk.inode(self.inode)?.seen.len()))
+        self.disk.access_if_alive(|disk| Ok(disk.inode(self.inode)?.seen.len()))
     }
 }
 
 impl SimFile {
-    fn needs_write(&self) -> io::Result<()> {
+    fn ensure_writable(&self) -> io::Result<()> {
         if self.is_writable {
             return Ok(());
         }
@@ -193,7 +198,7 @@ impl Drop for SimFile {
     }
 }
 
-fn sync_name(end: SyncOutcome) -> &'static [u8] {
+fn sync_outcome_name(end: SyncOutcome) -> &'static [u8] {
     match end {
         SyncOutcome::Done => b"synced",
         SyncOutcome::Lied => b"sync lied",

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::content::{Content, SECTOR, split_at_units};
 use super::settings::UnsyncedWeights;
 use super::state::{Change, DiskState, RngStream};
-use crate::draw::{below, chance};
+use crate::random::{below, chance};
 
 enum UnsyncedOutcome {
     Lost,
@@ -32,7 +32,7 @@ impl DiskState {
             let mut content = (*inode.durable).clone();
             if !unsynced.is_empty() {
                 self.counters.crashes_with_unsynced += 1;
-                self.survive(unsynced, &mut content);
+                self.apply_surviving_changes(unsynced, &mut content);
             }
             // The restarted node reads the file from its beginning, and so do outside readers.
             content.coalesce();
@@ -41,11 +41,11 @@ impl DiskState {
                 inode.durable = Arc::new(content);
             }
         }
-        self.lose_names();
+        self.lose_unsynced_name_changes();
     }
 
-    fn survive(&mut self, unsynced: Vec<(u64, Change)>, content: &mut Content) {
-        match self.outcome() {
+    fn apply_surviving_changes(&mut self, unsynced: Vec<(u64, Change)>, content: &mut Content) {
+        match self.draw_unsynced_outcome() {
             UnsyncedOutcome::Lost => {}
             UnsyncedOutcome::Kept => {
                 for (_, change) in unsynced {
@@ -104,7 +104,7 @@ impl DiskState {
         }
     }
 
-    fn outcome(&mut self) -> UnsyncedOutcome {
+    fn draw_unsynced_outcome(&mut self) -> UnsyncedOutcome {
         let UnsyncedWeights {
             lost,
             prefix,
@@ -130,7 +130,7 @@ impl DiskState {
         UnsyncedOutcome::Lost
     }
 
-    fn lose_names(&mut self) {
+    fn lose_unsynced_name_changes(&mut self) {
         let renames = std::mem::take(&mut self.renames);
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for change in &renames {
@@ -138,7 +138,7 @@ impl DiskState {
         }
         let mut survive: BTreeMap<String, u64> = BTreeMap::new();
         for (folder, count) in counts {
-            let is_all_lost = matches!(self.outcome(), UnsyncedOutcome::Lost);
+            let is_all_lost = matches!(self.draw_unsynced_outcome(), UnsyncedOutcome::Lost);
             let drawn = below(self.rng(RngStream::Crash), count + 1);
             survive.insert(folder, if is_all_lost { 0 } else { drawn });
         }

@@ -12,8 +12,8 @@ use super::content::{Content, SECTOR, split_at_units};
 use super::durable::DurableChanges;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
-use crate::draw::{below, chance};
 use crate::host::Host;
+use crate::random::{below, chance};
 
 /// Purposes of a disk's random streams.
 #[derive(Clone, Copy)]
@@ -97,16 +97,16 @@ pub(super) struct NameChange {
 impl NameChange {
     /// Returns true if a sync of `folder` makes the change durable. A change in two directories becomes durable with a
     /// sync of either one, since file systems with a journal write it at once.
-    fn is_in(&self, folder: &str) -> bool {
+    fn is_synced_by_directory(&self, folder: &str) -> bool {
         [&self.from, &self.to]
             .into_iter()
             .flatten()
-            .any(|path| folder_of(path) == folder)
+            .any(|path| parent_directory(path) == folder)
     }
 
     /// Returns the directory whose sequence of changes includes this one.
     pub(super) fn folder(&self) -> &str {
-        folder_of(self.to.as_ref().or(self.from.as_ref()).map_or("", String::as_str))
+        parent_directory(self.to.as_ref().or(self.from.as_ref()).map_or("", String::as_str))
     }
 
     pub(super) fn apply(&self, names: &mut BTreeMap<String, u64>) {
@@ -176,8 +176,8 @@ impl DiskState {
                 return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{path} exists")));
             }
             (OpenMode::Create, None) => {
-                self.needs_folder(path)?;
-                self.fails_to_write()?;
+                self.ensure_directory_exists(path)?;
+                self.maybe_inject_write_error()?;
                 self.inodes_made += 1;
                 self.inodes.insert(self.inodes_made, Inode::default());
                 self.rename_inode(self.inodes_made, None, Some(path.to_owned()));
@@ -192,33 +192,33 @@ impl DiskState {
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.opens = inode.opens.saturating_sub(1);
         }
-        self.forget(number);
+        self.drop_inode_if_unreachable(number);
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let number = *self.seen.get(from).ok_or_else(|| not_found(from))?;
-        self.needs_folder(to)?;
-        self.fails_to_write()?;
+        self.ensure_directory_exists(to)?;
+        self.maybe_inject_write_error()?;
         let replaced = self.seen.get(to).copied();
         self.rename_inode(number, Some(from.to_owned()), Some(to.to_owned()));
         if let Some(replaced) = replaced {
-            self.forget(replaced);
+            self.drop_inode_if_unreachable(replaced);
         }
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &str) -> io::Result<()> {
         let number = *self.seen.get(path).ok_or_else(|| not_found(path))?;
-        self.fails_to_write()?;
+        self.maybe_inject_write_error()?;
         self.rename_inode(number, Some(path.to_owned()), None);
-        self.forget(number);
+        self.drop_inode_if_unreachable(number);
         Ok(())
     }
 
     /// Creates a directory. Directories are durable at once, since the [`Disk`](tribunal_env::Disk) interface cannot
     /// sync them.
     pub(super) fn create_dir(&mut self, path: &str) -> io::Result<()> {
-        self.fails_to_write()?;
+        self.maybe_inject_write_error()?;
         for (end, _) in path.match_indices('/') {
             self.folders.insert(path[..end].to_owned());
         }
@@ -230,7 +230,7 @@ impl DiskState {
         if !self.folders.contains(folder) {
             return Err(not_found(folder));
         }
-        let names = self.seen.keys().filter(|path| folder_of(path) == folder);
+        let names = self.seen.keys().filter(|path| parent_directory(path) == folder);
         Ok(names
             .map(|path| path.rsplit('/').next().unwrap_or(path).to_owned())
             .collect())
@@ -245,7 +245,7 @@ impl DiskState {
         let there = inode.seen.len().saturating_sub(offset).min(length as u64);
         if rots && there > 0 {
             let word = below(self.rng(RngStream::Rot), there * 8);
-            self.flip(number, offset + word / 8, (word % 8) as u8)?;
+            self.flip_bit(number, offset + word / 8, (word % 8) as u8)?;
         }
         if breaks && there > 0 {
             let byte = offset + below(self.rng(RngStream::Latent), there);
@@ -261,7 +261,7 @@ impl DiskState {
     }
 
     pub(super) fn write(&mut self, number: u64, offset: u64, bytes: &Bytes) -> io::Result<()> {
-        self.fails_to_write()?;
+        self.maybe_inject_write_error()?;
         let length = bytes.len() as u64;
         if let Some(capacity) = self.settings.capacity {
             let used: u64 = self.inodes.values().map(|inode| inode.seen.pages()).sum();
@@ -276,13 +276,13 @@ impl DiskState {
             inode.unreadable.remove(&piece.unit);
             inode.flipped.retain(|(byte, _)| byte / SECTOR != piece.unit);
         }
-        inode.change(Change::Write(offset, bytes.clone()));
+        inode.apply_unsynced(Change::Write(offset, bytes.clone()));
         Ok(())
     }
 
     pub(super) fn set_len(&mut self, number: u64, length: u64) -> io::Result<()> {
-        self.fails_to_write()?;
-        self.inode(number)?.change(Change::SetLen(length));
+        self.maybe_inject_write_error()?;
+        self.inode(number)?.apply_unsynced(Change::SetLen(length));
         Ok(())
     }
 
@@ -300,18 +300,18 @@ impl DiskState {
         (delay, end)
     }
 
-    pub(super) fn draw_read(&mut self) -> u64 {
+    pub(super) fn draw_read_delay(&mut self) -> u64 {
         let delay = self.settings.read;
         delay.draw(self.rng(RngStream::Read))
     }
 
-    pub(super) fn draw_write(&mut self) -> u64 {
+    pub(super) fn draw_write_delay(&mut self) -> u64 {
         let delay = self.settings.write;
         delay.draw(self.rng(RngStream::Write))
     }
 
     /// Completes a sync of a file. It covers the changes with a sequence number below `upto`.
-    pub(super) fn end_sync(&mut self, number: u64, upto: u64, end: SyncOutcome) -> io::Result<()> {
+    pub(super) fn complete_sync(&mut self, number: u64, upto: u64, end: SyncOutcome) -> io::Result<()> {
         self.count_sync(end);
         let mut kept = Vec::new();
         if end == SyncOutcome::Failed {
@@ -346,7 +346,7 @@ impl DiskState {
     }
 
     /// Completes a sync of a directory. It covers the name changes with a sequence number below `upto`.
-    pub(super) fn end_sync_dir(&mut self, folder: &str, upto: u64, end: SyncOutcome) -> io::Result<()> {
+    pub(super) fn complete_directory_sync(&mut self, folder: &str, upto: u64, end: SyncOutcome) -> io::Result<()> {
         self.count_sync(end);
         match end {
             SyncOutcome::Lied => return Ok(()),
@@ -355,7 +355,7 @@ impl DiskState {
         }
         let mut left = Vec::new();
         for change in std::mem::take(&mut self.renames) {
-            if change.number < upto && change.is_in(folder) {
+            if change.number < upto && change.is_synced_by_directory(folder) {
                 change.apply(&mut self.durable);
             } else {
                 left.push(change);
@@ -363,7 +363,7 @@ impl DiskState {
         }
         self.renames = left;
         self.changed.names += 1;
-        self.forget_all();
+        self.drop_unreachable_inodes();
         Ok(())
     }
 
@@ -372,13 +372,13 @@ impl DiskState {
         for inode in self.inodes.values_mut() {
             inode.opens = 0;
         }
-        self.forget_all();
+        self.drop_unreachable_inodes();
     }
 
-    fn forget_all(&mut self) {
+    fn drop_unreachable_inodes(&mut self) {
         let numbers: Vec<u64> = self.inodes.keys().copied().collect();
         for number in numbers {
-            self.forget(number);
+            self.drop_inode_if_unreachable(number);
         }
     }
 
@@ -391,11 +391,11 @@ impl DiskState {
     }
 
     /// Flips a bit, on the medium and in the view of the node.
-    pub(super) fn flip(&mut self, number: u64, byte: u64, bit: u8) -> io::Result<()> {
+    pub(super) fn flip_bit(&mut self, number: u64, byte: u64, bit: u8) -> io::Result<()> {
         let inode = self.inode(number)?;
-        inode.seen.flip(byte, bit);
+        inode.seen.flip_bit(byte, bit);
         inode.flipped.push((byte, bit));
-        Arc::make_mut(&mut inode.durable).flip(byte, bit);
+        Arc::make_mut(&mut inode.durable).flip_bit(byte, bit);
         self.changed.otherwise += 1;
         self.counters.bits_flipped += 1;
         Ok(())
@@ -407,8 +407,8 @@ impl DiskState {
         for inode in self.inodes.values_mut() {
             inode.unreadable.clear();
             for (byte, bit) in std::mem::take(&mut inode.flipped) {
-                inode.seen.flip(byte, bit);
-                Arc::make_mut(&mut inode.durable).flip(byte, bit);
+                inode.seen.flip_bit(byte, bit);
+                Arc::make_mut(&mut inode.durable).flip_bit(byte, bit);
             }
         }
     }
@@ -473,7 +473,7 @@ impl DiskState {
     }
 
     /// Drops a file that cannot be reached anymore.
-    fn forget(&mut self, number: u64) {
+    fn drop_inode_if_unreachable(&mut self, number: u64) {
         let is_open = self.inodes.get(&number).is_some_and(|inode| inode.opens > 0);
         let is_named = |names: &BTreeMap<String, u64>| names.values().any(|named| *named == number);
         let is_pending = self.renames.iter().any(|change| change.inode == number);
@@ -482,15 +482,15 @@ impl DiskState {
         }
     }
 
-    fn needs_folder(&self, path: &str) -> io::Result<()> {
-        let folder = folder_of(path);
+    fn ensure_directory_exists(&self, path: &str) -> io::Result<()> {
+        let folder = parent_directory(path);
         if self.folders.contains(folder) {
             return Ok(());
         }
         Err(not_found(folder))
     }
 
-    fn fails_to_write(&mut self) -> io::Result<()> {
+    fn maybe_inject_write_error(&mut self) -> io::Result<()> {
         let probability = self.settings.write_errors;
         if chance(self.rng(RngStream::WriteError), probability) {
             self.counters.write_errors += 1;
@@ -501,7 +501,7 @@ impl DiskState {
 }
 
 impl Inode {
-    fn change(&mut self, change: Change) {
+    fn apply_unsynced(&mut self, change: Change) {
         if let Change::SetLen(length) = change {
             // Truncated bytes are gone; if the file grows again, they are zeros.
             self.flipped.retain(|(byte, _)| *byte < length);
@@ -512,7 +512,7 @@ impl Inode {
     }
 }
 
-fn folder_of(path: &str) -> &str {
+fn parent_directory(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 

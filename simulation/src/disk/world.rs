@@ -7,9 +7,9 @@ use super::durable::DurableView;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
 use super::state::{DiskState, RngStream};
-use crate::draw::below;
 use crate::executor::trace::Kind;
 use crate::host::Host;
+use crate::random::below;
 use crate::world::World;
 
 impl World {
@@ -63,7 +63,7 @@ impl World {
             for (inode, sector) in drawn.chosen {
                 let word = below(disk.rng(RngStream::Rot), SECTOR * 8);
                 // The file was just listed, so it exists.
-                let _ = disk.flip(inode, sector * SECTOR + word / 8, (word % 8) as u8);
+                let _ = disk.flip_bit(inode, sector * SECTOR + word / 8, (word % 8) as u8);
             }
             drawn.among
         })

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_caught_with_its_words_and_place() {
+    fn caught_panic_keeps_message_and_location() {
         install_hook();
         let tried = catch_panic(|| -> u32 { panic!("no {}", "quorum") });
         let CatchOutcome::Panicked(caught) = tried else {

@@ -39,9 +39,9 @@ struct ScheduledCrash {
 }
 
 enum CrashTrigger {
-    /// After this manymore polls of the host's tasks.
+    /// After this many more polls of the host's tasks.
     Polls(u64),
-    /// At a named point, after this manymore passes.
+    /// At a named point, after this many more passes.
     Point { point: &'static str, passes: u64 },
 }
 
@@ -99,7 +99,7 @@ impl Kernel {
     }
 
     /// Sets the program of a host that has none yet, and starts it.
-    pub(crate) fn begin(self: &Arc<Self>, host: Host, program: Program) -> bool {
+    pub(crate) fn boot_program(self: &Arc<Self>, host: Host, program: Program) -> bool {
         let mut state = self.state();
         let Some(lifecycle) = state
             .lifecycles
@@ -143,7 +143,7 @@ impl Kernel {
             .trace
             .record(Kind::Life, now, host.number(), u64::from(incarnation), b"begin");
         drop(state);
-        self.answer_again(host);
+        self.mark_host_up(host);
         let future: TaskFuture = Box::pin(async move { program(incarnation).await });
         self.spawn(owner, std::panic::Location::caller(), true, future)
     }
@@ -185,7 +185,7 @@ impl Kernel {
         let _entered = enter(self);
         self.apply_crash_effects(owner, crash);
         for task in tasks {
-            self.drop_of(owner, task);
+            self.drop_catching_panics(owner, task);
         }
         for waker in ends {
             waker.wake();
@@ -194,8 +194,8 @@ impl Kernel {
     }
 
     /// Ends an incarnation. If the running task belongs to it, this unwinds that task and does not return.
-    pub(crate) fn end_now(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
-        let is_own_task = self.alive(host) == Some(super::owner());
+    pub(crate) fn end_incarnation_now(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
+        let is_own_task = self.live_incarnation(host) == Some(super::owner());
         let has_ended = self.end(host, crash);
         // Unwinding twice at once would abort the process.
         if has_ended && is_own_task && !std::thread::panicking() {
@@ -220,17 +220,17 @@ impl Kernel {
         self.end(owner.host, armed.map_or(Crash::PROCESS, |armed| armed.crash));
     }
 
-    /// Schedules a crash after this manymore polls of the host's tasks: at any await point.
-    pub(crate) fn arm_polls(&self, host: Host, polls: u64, crash: Crash) -> bool {
-        self.arm(host, crash, CrashTrigger::Polls(polls))
+    /// Schedules a crash after this many more polls of the host's tasks: at any await point.
+    pub(crate) fn schedule_crash_after_polls(&self, host: Host, polls: u64, crash: Crash) -> bool {
+        self.schedule_crash(host, crash, CrashTrigger::Polls(polls))
     }
 
     /// Schedules a crash at a point, in this incarnation or a later one; the first pass is number 0.
-    pub(crate) fn arm_point(&self, host: Host, point: &'static str, passes: u64, crash: Crash) -> bool {
-        self.arm(host, crash, CrashTrigger::Point { point, passes })
+    pub(crate) fn schedule_crash_at_point(&self, host: Host, point: &'static str, passes: u64, crash: Crash) -> bool {
+        self.schedule_crash(host, crash, CrashTrigger::Point { point, passes })
     }
 
-    fn arm(&self, host: Host, crash: Crash, moment: CrashTrigger) -> bool {
+    fn schedule_crash(&self, host: Host, crash: Crash, moment: CrashTrigger) -> bool {
         let mut state = self.state();
         let outlives = matches!(moment, CrashTrigger::Point { .. });
         let lifecycle = state.lifecycles.get_mut(host);
@@ -249,7 +249,7 @@ impl Kernel {
     }
 
     /// Called when a task passes a named point. If its host is to crash there, this does not return.
-    pub(crate) fn pass(&self, owner: Owner, passed: &'static str) {
+    pub(crate) fn pass_crash_point(&self, owner: Owner, passed: &'static str) {
         let mut state = self.state();
         let is_running = super::owner() == owner && state.is_alive(owner) && !std::thread::panicking();
         let lifecycle = state.lifecycles.get_mut(owner.host).filter(|_| is_running);
@@ -269,7 +269,7 @@ impl Kernel {
     }
 
     /// Pauses a host, so that none of its tasks are polled (SIGSTOP), or resumes it (SIGCONT).
-    pub(crate) fn set_stopped(&self, host: Host, is_stopped: bool) -> bool {
+    pub(crate) fn set_paused(&self, host: Host, is_stopped: bool) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
         let Some(lifecycle) = state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) else {
@@ -296,7 +296,7 @@ impl Kernel {
     }
 
     /// Returns the current incarnation of a host, if it is running.
-    pub(crate) fn alive(&self, host: Host) -> Option<Owner> {
+    pub(crate) fn live_incarnation(&self, host: Host) -> Option<Owner> {
         let state = self.state();
         let lifecycle = state.lifecycles.get(host).filter(|lifecycle| lifecycle.is_alive)?;
         Some(Owner {
@@ -338,7 +338,7 @@ impl Kernel {
     /// Applies the effects of a crash to network, evidence and disk.
     fn apply_crash_effects(self: &Arc<Self>, owner: Owner, crash: Crash) {
         self.break_connections(owner, crash.is_silent);
-        self.lose_evidence(owner);
+        self.drop_unflushed_evidence(owner);
         self.close_files(owner.host);
         if crash.loses_unsynced {
             self.lose_power(owner.host);

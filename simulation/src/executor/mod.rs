@@ -39,10 +39,10 @@ use trace::{Kind, Trace};
 use crate::buggify::FaultPoints;
 use crate::clock::HostClock;
 use crate::disk::DiskState;
-use crate::draw::below;
 use crate::evidence::EvidenceBuffer;
 use crate::host::{Host, HostMap, Owner};
 use crate::network::Network;
+use crate::random::below;
 
 /// Number of findings that are kept. Further ones are only counted, so that one broken loop does not fill the memory.
 const FINDINGS_KEPT: usize = 100;
@@ -129,7 +129,7 @@ pub(crate) struct State {
 }
 
 /// Returns the random stream that chooses among the ready tasks.
-fn scheduling(seed: u64) -> ChaCha8Rng {
+fn scheduler_rng(seed: u64) -> ChaCha8Rng {
     let stream = Stream {
         purpose: Purpose::Scheduling,
         a: 0,
@@ -154,7 +154,7 @@ impl Kernel {
                 spawned: 0,
                 mains: 0,
                 lifecycles,
-                scheduling: scheduling(seed),
+                scheduling: scheduler_rng(seed),
                 trace: Trace::new(keep_trace),
                 findings: Vec::new(),
                 findings_count: 0,
@@ -171,7 +171,7 @@ impl Kernel {
 
     /// Uses another seed from now on for the order of tasks, links and disks.
     pub(crate) fn reseed(&self, seed: u64) {
-        self.state().scheduling = scheduling(seed);
+        self.state().scheduling = scheduler_rng(seed);
         lock(&self.network).reseed(seed);
         for disk in lock(&self.disks).values_mut() {
             disk.reseed(seed);
@@ -212,7 +212,7 @@ impl Kernel {
     ) -> bool {
         let mut state = self.state();
         if !state.is_alive(owner) {
-            state.find(owner, 0, FindingKind::ActsAfterDeath { what: "spawn a task" });
+            state.add_finding(owner, 0, FindingKind::ActsAfterDeath { what: "spawn a task" });
             drop(state);
             drop(future);
             return false;
@@ -264,8 +264,8 @@ impl Kernel {
         let main_alarm = main.is_some().then(|| self.wake_main());
         loop {
             self.note_foreign_wakes();
-            let Some((key, state)) = self.draw_ready()? else {
-                if self.advance(until) {
+            let Some((key, state)) = self.draw_ready_task()? else {
+                if self.fire_next_timers(until) {
                     continue;
                 }
                 let is_deadlock = main.is_some() && self.state().timers.first().is_none_or(|at| at == u64::MAX);
@@ -310,7 +310,7 @@ impl Kernel {
     }
 
     /// Draws the next task to poll, if one is ready. Also returns the lock that was taken for it.
-    fn draw_ready(&self) -> Result<Option<(TaskKey, MutexGuard<'_, State>)>, StopReason> {
+    fn draw_ready_task(&self) -> Result<Option<(TaskKey, MutexGuard<'_, State>)>, StopReason> {
         let mut guard = self.state();
         let state = &mut *guard;
         let limits = state.limits;
@@ -374,7 +374,7 @@ impl Kernel {
             CatchOutcome::Done(poll) => poll.is_ready(),
             CatchOutcome::Crashed => {
                 // The rest of the future is dropped with its node.
-                self.put_back(key, awake, false);
+                self.return_polled_task(key, awake, false);
                 self.crash_as_scheduled(owner);
                 return;
             }
@@ -385,7 +385,7 @@ impl Kernel {
                 state
                     .trace
                     .record(Kind::Panic, now, number, owner.host.number(), text.as_bytes());
-                state.find(
+                state.add_finding(
                     owner,
                     number,
                     FindingKind::Panic {
@@ -398,14 +398,14 @@ impl Kernel {
                 true
             }
         };
-        with_owner(owner, || self.put_back(key, awake, is_done));
+        with_owner(owner, || self.return_polled_task(key, awake, is_done));
         if is_done && is_program {
             self.exit(owner);
         }
     }
 
     /// Returns a future to its task, or drops it if the task is done or gone.
-    fn put_back(&self, key: TaskKey, awake: PolledTask, is_done: bool) {
+    fn return_polled_task(&self, key: TaskKey, awake: PolledTask, is_done: bool) {
         let mut state = self.state();
         let slot = &mut state.slots[key.index as usize];
         let mut leftover = (None, Some(awake));
@@ -419,12 +419,12 @@ impl Kernel {
         }
         drop(state);
         if leftover.0.is_some() || leftover.1.is_some() {
-            self.drop_of(owner(), leftover);
+            self.drop_catching_panics(owner(), leftover);
         }
     }
 
     /// Fires the timers of the next instant; returns false if there is none up to `until`.
-    fn advance(self: &Arc<Self>, until: u64) -> bool {
+    fn fire_next_timers(self: &Arc<Self>, until: u64) -> bool {
         let mut state = self.state();
         let instant = match state.timers.first() {
             // A timer at `u64::MAX` has a deadline that its clock never reaches, so it must not fire.
@@ -461,7 +461,7 @@ impl Kernel {
     }
 
     /// Drops a value of `owner`. A `Drop` that panics is a finding and must not end the sweep.
-    fn drop_of<T>(&self, owner: Owner, value: T) {
+    fn drop_catching_panics<T>(&self, owner: Owner, value: T) {
         if let CatchOutcome::Panicked(caught) = with_owner(owner, || catch_panic(move || drop(value))) {
             let kind = FindingKind::Panic {
                 message: caught.message,
@@ -469,19 +469,19 @@ impl Kernel {
                 spawned: "a drop".to_owned(),
                 backtrace: caught.backtrace,
             };
-            self.state().find(owner, 0, kind);
+            self.state().add_finding(owner, 0, kind);
         }
     }
 
     fn note_foreign_wakes(&self) {
-        if self.ready.take_foreign() {
-            self.state().find(Owner::HARNESS, 0, FindingKind::ForeignWake);
+        if self.ready.take_foreign_wake_flag() {
+            self.state().add_finding(Owner::HARNESS, 0, FindingKind::ForeignWake);
         }
     }
 
     /// Adds a finding about an action of an incarnation that has ended.
     pub(crate) fn report_action_after_crash(&self, owner: Owner, what: &'static str) {
-        self.state().find(owner, 0, FindingKind::ActsAfterDeath { what });
+        self.state().add_finding(owner, 0, FindingKind::ActsAfterDeath { what });
     }
 
     /// Returns the findings so far, at most a hundred, and their total number.
@@ -520,9 +520,9 @@ impl Kernel {
                 return;
             }
             for task in tasks {
-                self.drop_of(task.owner, task);
+                self.drop_catching_panics(task.owner, task);
             }
-            self.drop_of(Owner::HARNESS, (timers, programs, services));
+            self.drop_catching_panics(Owner::HARNESS, (timers, programs, services));
         }
     }
 }
@@ -534,7 +534,7 @@ impl State {
             .is_some_and(|lifecycle| lifecycle.is_alive && lifecycle.incarnation == owner.incarnation)
     }
 
-    fn find(&mut self, owner: Owner, task: u64, kind: FindingKind) {
+    fn add_finding(&mut self, owner: Owner, task: u64, kind: FindingKind) {
         self.findings_count += 1;
         if self.findings.len() < FINDINGS_KEPT {
             self.findings.push(Finding {

@@ -88,7 +88,7 @@ impl ReadyQueue {
     }
 
     /// Returns true if another thread has woken a task since the last call.
-    pub(super) fn take_foreign(&self) -> bool {
+    pub(super) fn take_foreign_wake_flag(&self) -> bool {
         self.foreign_wakes.load(Ordering::Relaxed) && self.foreign_wakes.swap(false, Ordering::Relaxed)
     }
 }

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_of_a_record_enters_the_hash() {
+    fn digest_depends_on_every_record_field() {
         let digest = |now, a, b, data: &[u8]| {
             let mut trace = Trace::new(false);
             trace.record(Kind::Send, now, a, b, data);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_trace_reads_as_lines() {
+    fn stored_trace_formats_as_lines() {
         let mut trace = Trace::new(true);
         trace.record(Kind::Poll, 5, 1, 2, b"");
         trace.record(Kind::Note, 6, 0, 0, b"put x\n");

@@ -160,7 +160,7 @@ impl Kernel {
     /// Handles a request that arrives. The host responds only if it is still the member that the request addresses: a
     /// request may outlive its member, and the next member on that host is not bound by the promises of the previous
     /// one.
-    pub(super) fn request(
+    pub(super) fn handle_request(
         self: &Arc<Self>,
         (from, to): (Host, Host),
         call: u64,
@@ -168,7 +168,7 @@ impl Kernel {
         method: Method,
         body: Bytes,
     ) {
-        let alive = self.alive(to);
+        let alive = self.live_incarnation(to);
         let mut network = lock(&self.network);
         let is_silent = network.silent.contains(&to);
         let is_meant = network.members.get(&member).map(|node| Host::Node(*node)) == Some(to);
@@ -223,7 +223,7 @@ impl Kernel {
     }
 
     /// Handles a response that arrives.
-    pub(super) fn reply(&self, call: u64, answer: CallResult) {
+    pub(super) fn handle_response(&self, call: u64, answer: CallResult) {
         let waiting = lock(&self.network).with_call(call, |call| {
             if matches!(answer, Err(CallError::Refused(_))) {
                 // The handler refused this copy, but another copy was executed, so the call must not count as refused.
@@ -241,7 +241,7 @@ impl Kernel {
     }
 
     /// Refuses a call before it arrives, at a link or by a rule.
-    pub(super) fn refuse_here(&self, call: u64, why: &str) {
+    pub(super) fn reject_before_delivery(&self, call: u64, why: &str) {
         let is_refused = lock(&self.network).with_call(call, |call| {
             call.copies -= 1;
             let may_refuse = call.executions == 0;
@@ -249,7 +249,7 @@ impl Kernel {
             may_refuse
         });
         if is_refused == Some(true) {
-            self.reply(call, Err(CallError::Refused(why.to_owned())));
+            self.handle_response(call, Err(CallError::Refused(why.to_owned())));
         }
     }
 }

@@ -8,8 +8,8 @@ use tribunal_env::{CallError, Method, Purpose, Stream, seeded};
 use tribunal_history::MemberId;
 
 use super::settings::{Cut, LinkCounters, LinkSettings};
-use crate::draw::{below, chance, nanos};
 use crate::host::Host;
+use crate::random::{below, chance, nanos};
 
 /// Additional delay of a lost message in a stream, in nanoseconds: TCP's minimum timeout for a retransmission.
 const RETRANSMISSION: u64 = 200_000_000;

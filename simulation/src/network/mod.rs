@@ -99,7 +99,7 @@ impl Network {
         }
     }
 
-    fn may_copy(&self, packet: &Packet) -> bool {
+    fn may_duplicate(&self, packet: &Packet) -> bool {
         match (packet, self.copied) {
             (Packet::Request { method, .. }, Some(copied)) => copied.contains(method),
             _ => true,
@@ -145,7 +145,7 @@ impl Kernel {
     }
 
     /// Marks a machine as running again.
-    pub(crate) fn answer_again(&self, host: Host) {
+    pub(crate) fn mark_host_up(&self, host: Host) {
         lock(&self.network).silent.remove(&host);
     }
 
@@ -180,13 +180,15 @@ impl Kernel {
             CallDecision::Refuse => {
                 drop(network);
                 if let Packet::Request { call, .. } = packet {
-                    self.after(0, move |kernel| kernel.refuse_here(call, "it is not its turn"));
+                    self.after(0, move |kernel| {
+                        kernel.reject_before_delivery(call, "it is not its turn")
+                    });
                 }
                 return;
             }
             CallDecision::Pass => {}
         }
-        let may_copy = matches!((from, to), (Host::Node(_), Host::Node(_))) && network.may_copy(&packet);
+        let may_copy = matches!((from, to), (Host::Node(_), Host::Node(_))) && network.may_duplicate(&packet);
         let usual = network.usual;
         let link = network.link(from, to);
         let fate = link.send(now, &usual, &packet, may_copy);
@@ -206,15 +208,15 @@ impl Kernel {
                 self.trace(Kind::Send, from.number(), to.number(), packet.body());
                 if let Some(at) = copy {
                     let packet = packet.clone();
-                    self.after(at - now, move |kernel| kernel.arrive(from, to, packet));
+                    self.after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
                 }
-                self.after(at - now, move |kernel| kernel.arrive(from, to, packet));
+                self.after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
             }
-            Delivery::Lost => self.lose(from, to, &packet),
+            Delivery::Lost => self.drop_packet(from, to, &packet),
             Delivery::Refused(at) => {
                 self.trace(Kind::Lose, from.number(), to.number(), packet.body());
                 self.after(at - now, move |kernel| match packet {
-                    Packet::Request { call, .. } => kernel.refuse_here(call, "the link is cut"),
+                    Packet::Request { call, .. } => kernel.reject_before_delivery(call, "the link is cut"),
                     Packet::Open { stream, .. } => kernel.break_end(stream, 0, "the link is cut"),
                     _ => {}
                 });
@@ -222,7 +224,7 @@ impl Kernel {
         }
     }
 
-    fn lose(&self, from: Host, to: Host, packet: &Packet) {
+    fn drop_packet(&self, from: Host, to: Host, packet: &Packet) {
         self.trace(Kind::Lose, from.number(), to.number(), packet.body());
         if let Packet::Request { call, .. } = packet {
             lock(&self.network).drop_copy(*call);
@@ -230,13 +232,13 @@ impl Kernel {
     }
 
     /// Delivers a message at the end of its link.
-    fn arrive(self: &Arc<Self>, from: Host, to: Host, packet: Packet) {
+    fn deliver_packet(self: &Arc<Self>, from: Host, to: Host, packet: Packet) {
         let mut network = lock(&self.network);
         let link = network.link(from, to);
         if link.cut.is_some() {
             link.stop(&packet);
             drop(network);
-            self.lose(from, to, &packet);
+            self.drop_packet(from, to, &packet);
             return;
         }
         if let Some(held) = &mut link.held {
@@ -253,11 +255,11 @@ impl Kernel {
                 member,
                 method,
                 body,
-            } => self.request((from, to), call, member, method, body),
-            Packet::Reply { call, answer } => self.reply(call, answer),
+            } => self.handle_request((from, to), call, member, method, body),
+            Packet::Reply { call, answer } => self.handle_response(call, answer),
             Packet::Open { stream, method } => self.open_pipe(from, to, stream, method),
             Packet::Accept { stream } => self.accept_pipe(stream),
-            Packet::Data { stream, end, body } => self.pass_on(from, to, stream, end, body),
+            Packet::Data { stream, end, body } => self.deliver_stream_message(from, to, stream, end, body),
             Packet::Close { stream, end } => self.close_end(stream, end),
             Packet::Reset { stream, end, why } => self.break_end(stream, end, why),
         }

@@ -56,7 +56,7 @@ impl World {
         lock(&self.kernel.network).ruled = kept;
         let lost: Vec<(Host, Host, Packet)> = lost;
         for (from, to, packet) in lost {
-            self.kernel.lose(from, to, &packet);
+            self.kernel.drop_packet(from, to, &packet);
         }
     }
 }

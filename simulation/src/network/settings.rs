@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::draw::Delay;
+use crate::random::Delay;
 
 /// Behavior of one direction between two hosts. Each probability has its own random stream, so that changing one does
 /// not affect the others.

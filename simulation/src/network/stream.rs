@@ -102,7 +102,7 @@ impl Network {
                 }
             }
         }
-        self.forget_pipes();
+        self.remove_closed_pipes();
         broken
     }
 
@@ -117,7 +117,7 @@ impl Network {
         true
     }
 
-    fn forget_pipes(&mut self) {
+    fn remove_closed_pipes(&mut self) {
         self.pipes.retain(|_, pipe| !pipe.ends.iter().all(|end| end.is_gone));
     }
 
@@ -171,7 +171,7 @@ impl Kernel {
 
     /// Handles a request to open a stream.
     pub(super) fn open_pipe(self: &Arc<Self>, from: Host, to: Host, stream: u64, method: Method) {
-        let alive = self.alive(to);
+        let alive = self.live_incarnation(to);
         let mut network = lock(&self.network);
         let is_silent = network.silent.contains(&to);
         let service = network.services.get(&to).filter(|service| Some(service.owner) == alive);
@@ -216,7 +216,7 @@ impl Kernel {
     }
 
     /// Delivers a message of a stream.
-    pub(super) fn pass_on(self: &Arc<Self>, from: Host, to: Host, stream: u64, end: usize, body: Bytes) {
+    pub(super) fn deliver_stream_message(self: &Arc<Self>, from: Host, to: Host, stream: u64, end: usize, body: Bytes) {
         let mut network = lock(&self.network);
         let is_silent = network.silent.contains(&to);
         let Some(there) = network.end(stream, end) else {
@@ -258,7 +258,7 @@ pub struct SimStream {
     end: usize,
 }
 
-fn broken(why: &str) -> CallError {
+fn broken_stream_error(why: &str) -> CallError {
     CallError::TimedOut(format!("the stream is broken: {why}"))
 }
 
@@ -267,10 +267,10 @@ impl PeerStream for SimStream {
         let to = poll_fn(|context| {
             let mut network = lock(&self.kernel.network);
             let Some(end) = network.end(self.stream, self.end) else {
-                return Poll::Ready(Err(broken("both ends are gone")));
+                return Poll::Ready(Err(broken_stream_error("both ends are gone")));
             };
             if let State::Broken(why) = end.state {
-                return Poll::Ready(Err(broken(why)));
+                return Poll::Ready(Err(broken_stream_error(why)));
             }
             if end.unread >= WINDOW {
                 end.wait(context.waker());
@@ -278,7 +278,11 @@ impl PeerStream for SimStream {
             }
             end.unread += 1;
             let other = network.end(self.stream, 1 - self.end);
-            Poll::Ready(other.map(|end| end.host).ok_or_else(|| broken("both ends are gone")))
+            Poll::Ready(
+                other
+                    .map(|end| end.host)
+                    .ok_or_else(|| broken_stream_error("both ends are gone")),
+            )
         })
         .await?;
         let packet = Packet::Data {
@@ -294,7 +298,7 @@ impl PeerStream for SimStream {
         poll_fn(|context| {
             let mut network = lock(&self.kernel.network);
             let Some(end) = network.end(self.stream, self.end) else {
-                return Poll::Ready(Err(broken("both ends are gone")));
+                return Poll::Ready(Err(broken_stream_error("both ends are gone")));
             };
             if let Some(body) = end.inbox.pop_front() {
                 if let Some(other) = network.end(self.stream, 1 - self.end) {
@@ -309,7 +313,7 @@ impl PeerStream for SimStream {
                     Poll::Pending
                 }
                 State::Closed => Poll::Ready(Ok(None)),
-                State::Broken(why) => Poll::Ready(Err(broken(why))),
+                State::Broken(why) => Poll::Ready(Err(broken_stream_error(why))),
             }
         })
         .await
@@ -333,7 +337,7 @@ impl Drop for SimStream {
             end.is_gone |= end.owner.is_none();
             end.host
         });
-        network.forget_pipes();
+        network.remove_closed_pipes();
         drop(network);
         if let Some(to) = other.filter(|_| says_so) {
             let packet = Packet::Close {

@@ -51,7 +51,7 @@ struct ResultGuard<T> {
 }
 
 impl<T> ResultGuard<T> {
-    fn settle(&self, result: Result<T, JoinError>) {
+    fn set_result(&self, result: Result<T, JoinError>) {
         let waiting = {
             let mut shared = lock(&self.shared);
             if shared.result.is_none() {
@@ -72,7 +72,7 @@ impl<T> Drop for ResultGuard<T> {
             return;
         }
         let is_alive = self.kernel.state().is_alive(self.owner);
-        self.settle(Err(if is_alive {
+        self.set_result(Err(if is_alive {
             JoinError::Panicked
         } else {
             JoinError::Killed
@@ -102,7 +102,7 @@ where
     let task = async move {
         let promise = promise;
         let value = future.await;
-        promise.settle(Ok(value));
+        promise.set_result(Ok(value));
     };
     kernel.spawn(owner, spawned, false, Box::pin(task));
     JoinHandle { shared }

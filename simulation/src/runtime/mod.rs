@@ -21,10 +21,10 @@ use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 
-use crate::draw::nanos;
 use crate::executor::timer::SimSleep;
 use crate::executor::{Kernel, Limits, current, with_current};
 use crate::host::{Host, Owner};
+use crate::random::nanos;
 
 pub use join::{JoinError, JoinHandle};
 pub use watch::{SimWatch, SimWatchReceiver, SimWatchSender};
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_passes_the_suite_for_runtimes() {
+    fn passes_openraft_runtime_suite() {
         Suite::<SimRuntime>::test_all();
     }
 }

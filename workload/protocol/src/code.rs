@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_codes_of_the_table_can_be_definite() {
+    fn only_known_error_codes_can_be_definite() {
         let definite: Vec<i64> = (-5..2_000).filter(|code| ErrorCode(*code).is_definite()).collect();
         assert_eq!(definite, [1, 10, 11, 12, 14, 20, 21, 22, 30]);
         assert_eq!(ErrorCode(13).to_string(), "13 (crash)");

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_comes_back_from_its_line() {
+    fn message_round_trips_through_line() {
         let body = Body::of_type("write")
             .with("msg_id", 7)
             .with("key", "a\nb")
@@ -199,13 +199,13 @@ mod tests {
     }
 
     #[test]
-    fn an_error_without_a_number_proves_nothing() {
+    fn error_without_numeric_code_is_indeterminate() {
         let error = Body::of_type("error").with("code", "14");
         assert_eq!(error.as_error(), Some((ErrorCode::CRASH, "")));
     }
 
     #[test]
-    fn each_kind_of_bad_line_is_named_and_the_next_one_is_read() {
+    fn reports_each_kind_of_bad_line_and_continues() {
         let good = Message::new("n1", "c1", Body::of_type("init_ok"));
         let mut bytes = b"hello\n\n\xff\xfe\n[1]\n{\"src\":\"n1\",\"dest\":3}\n".to_vec();
         bytes.extend([b'x'; 300]);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_sent_on_as_it_was_written() {
+    fn line_is_forwarded_verbatim() {
         let line = r#"{"src":"n1", "dest":"n2", "body":{"id":340282366920938463463374607431768211455}}"#;
         let mut lines = Lines::default();
         lines.push(format!("{line}\n").as_bytes());
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_do_not_reach_a_terminal() {
+    fn excerpt_has_no_control_characters() {
         assert_eq!(excerpt(b"\x1b[31mred\r"), "\\u{1b}[31mred");
         assert_eq!(
             excerpt("ä".repeat(500).as_bytes()),
@@ -251,7 +251,7 @@ mod tests {
     proptest! {
         /// Bytes give the same lines however they are split, never take more memory than one line, and never panic.
         #[test]
-        fn pieces_do_not_matter(bytes in proptest::collection::vec(prop_oneof![Just(b'\n'), Just(b'{'), Just(b'"'), any::<u8>()], 0..300), size in 1_usize..20) {
+        fn parsing_is_independent_of_chunk_size(bytes in proptest::collection::vec(prop_oneof![Just(b'\n'), Just(b'{'), Just(b'"'), any::<u8>()], 0..300), size in 1_usize..20) {
             let whole = all(40, &bytes);
             let mut lines = Lines::new(40);
             let mut found = Vec::new();

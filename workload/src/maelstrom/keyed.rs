@@ -108,7 +108,7 @@ impl Transactions {
     }
 
     /// Returns true if `step` is a possible result of the `requested` step.
-    fn is_result(&self, requested: &Value, step: &Value) -> bool {
+    fn is_possible_result(&self, requested: &Value, step: &Value) -> bool {
         let (Some(requested @ [_, _, value]), Some(step @ [_, _, result])) =
             (requested.as_elements(), step.as_elements())
         else {
@@ -151,14 +151,14 @@ impl WorkloadState for Transactions {
         let output = field(op, body, "txn")?;
         let [requested, steps] = [&op.input, &output].map(|steps| steps.as_elements().unwrap_or_default());
         let mut pairs = requested.iter().zip(steps);
-        if requested.len() == steps.len() && pairs.all(|(requested, step)| self.is_result(requested, step)) {
+        if requested.len() == steps.len() && pairs.all(|(requested, step)| self.is_possible_result(requested, step)) {
             return Ok(output);
         }
         let expected = "the requested steps as `txn`, with the result of each read; an unwritten key must read as null";
         Err(malformed(op, expected))
     }
 
-    fn touched(&self, op: &Op) -> Vec<String> {
+    fn final_read_keys(&self, op: &Op) -> Vec<String> {
         let steps = op.input.as_elements().unwrap_or_default().iter();
         let keys = steps.filter_map(|step| step.as_elements()?.get(1));
         keys.map(Value::to_string).collect()

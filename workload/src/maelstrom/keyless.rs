@@ -26,7 +26,7 @@ impl WorkloadState for Echo {
         field(op, body, "echo")
     }
 
-    fn touched(&self, _: &Op) -> Vec<String> {
+    fn final_read_keys(&self, _: &Op) -> Vec<String> {
         Vec::new()
     }
 }
@@ -46,7 +46,7 @@ impl WorkloadState for UniqueIds {
         }
     }
 
-    fn touched(&self, _: &Op) -> Vec<String> {
+    fn final_read_keys(&self, _: &Op) -> Vec<String> {
         Vec::new()
     }
 }

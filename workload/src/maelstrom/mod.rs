@@ -203,7 +203,7 @@ trait WorkloadState: Send + 'static {
     }
 
     /// Returns the keys of an operation that must be read at the end.
-    fn touched(&self, op: &Op) -> Vec<String> {
+    fn final_read_keys(&self, op: &Op) -> Vec<String> {
         vec![op.key.clone()]
     }
 }
@@ -293,7 +293,7 @@ impl Generator for ClientGenerator {
     }
 
     fn touched(&self, op: &Op) -> Vec<String> {
-        self.traffic().touched(op)
+        self.traffic().final_read_keys(op)
     }
 
     fn keys(&self) -> Vec<String> {

@@ -70,39 +70,39 @@ impl Requests {
         }
     }
 
-    fn any_key(&self, rng: &mut ChaCha8Rng) -> String {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> String {
         key_name(rng.random_range(0..self.keys.get()))
     }
 
     /// Chooses the end of a range: empty for a single key, another key, or the end of all keys.
-    fn any_end(&self, rng: &mut ChaCha8Rng, alone: f64) -> Bytes {
+    fn random_range_end(&self, rng: &mut ChaCha8Rng, alone: f64) -> Bytes {
         if rng.random_bool(alone) {
             Bytes::new()
         } else if rng.random_bool(0.5) {
             Bytes::from_static(END.as_bytes())
         } else {
-            self.any_key(rng).into()
+            self.random_key(rng).into()
         }
     }
 
     /// Chooses a revision to read: the current one half of the time, or one that is past, newest, compacted or in the
     /// future.
-    fn any_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
+    fn random_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
         match rng.random_range(0..10) {
             0..5 => 0,
-            5 | 6 => self.back(rng),
+            5 | 6 => self.random_recent_revision(rng),
             7 => self.newest,
             8 => (self.compacted - rng.random_range(0..REVISIONS_AHEAD_MAX)).max(1),
             _ => self.newest + rng.random_range(1..=REVISIONS_AHEAD_MAX),
         }
     }
 
-    fn range(&self, rng: &mut ChaCha8Rng) -> pb::RangeRequest {
-        let key = self.any_key(rng);
+    fn random_range(&self, rng: &mut ChaCha8Rng) -> pb::RangeRequest {
+        let key = self.random_key(rng);
         let mut request = pb::RangeRequest {
-            range_end: self.any_end(rng, 0.5),
+            range_end: self.random_range_end(rng, 0.5),
             key: key.into(),
-            revision: self.any_revision(rng),
+            revision: self.random_revision(rng),
             serializable: rng.random_bool(0.2),
             ..pb::RangeRequest::default()
         };
@@ -116,21 +116,21 @@ impl Requests {
         match rng.random_range(0..20) {
             0 => request.keys_only = true,
             1 => request.count_only = true,
-            2 => request.min_mod_revision = self.back(rng),
-            3 => request.max_mod_revision = self.back(rng),
-            4 => request.min_create_revision = self.back(rng),
-            5 => request.max_create_revision = self.back(rng),
+            2 => request.min_mod_revision = self.random_recent_revision(rng),
+            3 => request.max_mod_revision = self.random_recent_revision(rng),
+            4 => request.min_create_revision = self.random_recent_revision(rng),
+            5 => request.max_create_revision = self.random_recent_revision(rng),
             _ => {}
         }
         request
     }
 
-    fn back(&self, rng: &mut ChaCha8Rng) -> i64 {
+    fn random_recent_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
         (self.newest - rng.random_range(0..REVISIONS_BACK_MAX)).max(1)
     }
 
-    fn put(&mut self, rng: &mut ChaCha8Rng) -> pb::PutRequest {
-        let key = self.any_key(rng);
+    fn random_put(&mut self, rng: &mut ChaCha8Rng) -> pb::PutRequest {
+        let key = self.random_key(rng);
         let mut request = pb::PutRequest {
             prev_kv: rng.random_bool(0.3),
             ..pb::PutRequest::default()
@@ -150,20 +150,26 @@ impl Requests {
         request
     }
 
-    fn delete(&self, rng: &mut ChaCha8Rng) -> pb::DeleteRangeRequest {
+    fn random_delete(&self, rng: &mut ChaCha8Rng) -> pb::DeleteRangeRequest {
         pb::DeleteRangeRequest {
-            key: self.any_key(rng).into(),
-            range_end: self.any_end(rng, 0.7),
+            key: self.random_key(rng).into(),
+            range_end: self.random_range_end(rng, 0.7),
             prev_kv: rng.random_bool(0.3),
         }
     }
 
-    fn condition(&self, rng: &mut ChaCha8Rng) -> pb::Compare {
-        let key = self.any_key(rng);
+    fn random_condition(&self, rng: &mut ChaCha8Rng) -> pb::Compare {
+        let key = self.random_key(rng);
         let (target, target_union) = match rng.random_range(0..5) {
             0 => (CompareTarget::Version, TargetUnion::Version(rng.random_range(0..4))),
-            1 => (CompareTarget::Create, TargetUnion::CreateRevision(self.back(rng) - 1)),
-            2 => (CompareTarget::Mod, TargetUnion::ModRevision(self.back(rng) - 1)),
+            1 => (
+                CompareTarget::Create,
+                TargetUnion::CreateRevision(self.random_recent_revision(rng) - 1),
+            ),
+            2 => (
+                CompareTarget::Mod,
+                TargetUnion::ModRevision(self.random_recent_revision(rng) - 1),
+            ),
             3 => {
                 let seen = self.written.get(&key).cloned().unwrap_or_default();
                 (CompareTarget::Value, TargetUnion::Value(seen.into()))
@@ -174,17 +180,17 @@ impl Requests {
             result: rng.random_range(0..4),
             target: target as i32,
             key: key.into(),
-            range_end: self.any_end(rng, 0.8),
+            range_end: self.random_range_end(rng, 0.8),
             target_union: Some(target_union),
         }
     }
 
-    fn txn(&mut self, rng: &mut ChaCha8Rng, depth: u32) -> pb::TxnRequest {
+    fn random_txn(&mut self, rng: &mut ChaCha8Rng, depth: u32) -> pb::TxnRequest {
         let conditions = rng.random_range(0..3);
-        let compare = (0..conditions).map(|_| self.condition(rng)).collect();
+        let compare = (0..conditions).map(|_| self.random_condition(rng)).collect();
         let mut branch = || -> Vec<pb::RequestOp> {
             let count = rng.random_range(0..4);
-            (0..count).map(|_| self.operation(rng, depth)).collect()
+            (0..count).map(|_| self.random_operation(rng, depth)).collect()
         };
         let success = branch();
         let failure = branch();
@@ -195,13 +201,13 @@ impl Requests {
         }
     }
 
-    fn operation(&mut self, rng: &mut ChaCha8Rng, depth: u32) -> pb::RequestOp {
+    fn random_operation(&mut self, rng: &mut ChaCha8Rng, depth: u32) -> pb::RequestOp {
         let request = match rng.random_range(0..20) {
-            0..7 => Request::RequestRange(self.range(rng)),
-            7..16 => Request::RequestPut(self.put(rng)),
-            16 | 17 => Request::RequestDeleteRange(self.delete(rng)),
-            _ if depth < DEPTH_MAX => Request::RequestTxn(self.txn(rng, depth + 1)),
-            _ => Request::RequestRange(self.range(rng)),
+            0..7 => Request::RequestRange(self.random_range(rng)),
+            7..16 => Request::RequestPut(self.random_put(rng)),
+            16 | 17 => Request::RequestDeleteRange(self.random_delete(rng)),
+            _ if depth < DEPTH_MAX => Request::RequestTxn(self.random_txn(rng, depth + 1)),
+            _ => Request::RequestRange(self.random_range(rng)),
         };
         pb::RequestOp { request: Some(request) }
     }
@@ -210,12 +216,12 @@ impl Requests {
 impl Generator for Requests {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let call = match rng.random_range(0..100) {
-            0..50 => Call::Txn(self.txn(rng, 0)),
-            50..67 => Call::Put(self.put(rng)),
-            67..88 => Call::Range(self.range(rng)),
-            88..95 => Call::DeleteRange(self.delete(rng)),
+            0..50 => Call::Txn(self.random_txn(rng, 0)),
+            50..67 => Call::Put(self.random_put(rng)),
+            67..88 => Call::Range(self.random_range(rng)),
+            88..95 => Call::DeleteRange(self.random_delete(rng)),
             95..99 => {
-                let input = recorded::compaction(self.back(rng), rng.random_bool(0.3));
+                let input = recorded::compaction(self.random_recent_revision(rng), rng.random_bool(0.3));
                 return Op::of_service(function::COMPACT, input, Access::Write);
             }
             _ => return Op::of_service(function::DEFRAGMENT, Value::map([]), Access::Read),
@@ -290,7 +296,7 @@ mod tests {
 
     use super::*;
 
-    fn drawn(seed: u64, count: usize) -> Vec<Op> {
+    fn generate_ops(seed: u64, count: usize) -> Vec<Op> {
         let lane = ClientIndex { index: 1, count: 4 };
         let mut generator = Requests::new(NonZeroU32::MIN.saturating_add(7), lane);
         let mut rng = seeded(
@@ -308,14 +314,14 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_decides_the_requests() {
-        assert_eq!(drawn(7, 200), drawn(7, 200));
-        assert_ne!(drawn(7, 200), drawn(8, 200));
+    fn seed_determines_requests() {
+        assert_eq!(generate_ops(7, 200), generate_ops(7, 200));
+        assert_ne!(generate_ops(7, 200), generate_ops(8, 200));
     }
 
     #[test]
-    fn every_kind_of_request_comes_and_is_read_back_from_its_record() {
-        let ops = drawn(3, 3_000);
+    fn every_request_kind_is_generated_and_round_trips() {
+        let ops = generate_ops(3, 3_000);
         let functions: BTreeSet<&str> = ops.iter().map(|op| op.function).collect();
         let all = ["compact", "defragment", "delete", "put", "range", "txn"];
         assert_eq!(functions.into_iter().collect::<Vec<_>>(), all);
@@ -345,9 +351,9 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_written_once() {
+    fn written_values_are_unique() {
         let mut seen = BTreeSet::new();
-        for op in drawn(5, 2_000) {
+        for op in generate_ops(5, 2_000) {
             let mut texts = Vec::new();
             values(&op.input, &mut texts);
             for text in texts {
@@ -374,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_another_kind_is_none() {
+    fn rejects_response_of_wrong_kind() {
         let generator = Requests::new(NonZeroU32::MIN, ClientIndex { index: 0, count: 1 });
         let compaction = Op::of_service(function::COMPACT, recorded::compaction(7, false), Access::Write);
         let request = pb::CompactionRequest {

@@ -55,10 +55,10 @@ const RESULTS: [&str; 4] = ["=", ">", "<", "!="];
 /// Returns the function and the recorded input of a request.
 pub fn input(call: &Call) -> (&'static str, Value) {
     match call {
-        Call::Range(request) => (function::RANGE, range(request)),
-        Call::Put(request) => (function::PUT, put(request)),
-        Call::DeleteRange(request) => (function::DELETE, delete(request)),
-        Call::Txn(request) => (function::TXN, txn(request)),
+        Call::Range(request) => (function::RANGE, encode_range(request)),
+        Call::Put(request) => (function::PUT, encode_put(request)),
+        Call::DeleteRange(request) => (function::DELETE, encode_delete(request)),
+        Call::Txn(request) => (function::TXN, encode_txn(request)),
         // This workload sends no messages.
         Call::Message(_) => ("message", Value::Null),
     }
@@ -87,10 +87,10 @@ pub fn service(function: &str, input: &Value) -> Option<Service> {
 /// Parses a recorded key-value request; `None` if it is another one, or the input does not have our format.
 pub fn call(function: &str, input: &Value) -> Option<Call> {
     Some(match function {
-        function::RANGE => Call::Range(range_of(input)?),
-        function::PUT => Call::Put(put_of(input)?),
-        function::DELETE => Call::DeleteRange(delete_of(input)?),
-        function::TXN => Call::Txn(txn_of(input)?),
+        function::RANGE => Call::Range(decode_range(input)?),
+        function::PUT => Call::Put(decode_put(input)?),
+        function::DELETE => Call::DeleteRange(decode_delete(input)?),
+        function::TXN => Call::Txn(decode_txn(input)?),
         _ => return None,
     })
 }
@@ -101,10 +101,10 @@ pub fn call(function: &str, input: &Value) -> Option<Call> {
 /// Returns an error if the response has another kind than `call`, or another number of parts.
 pub fn output(call: &Call, response: &Response) -> Result<Value, BadReply> {
     match (call, response) {
-        (Call::Range(_), Response::Range(response)) => Ok(range_answer(response)),
-        (Call::Put(_), Response::Put(response)) => Ok(put_answer(response)),
-        (Call::DeleteRange(_), Response::DeleteRange(response)) => Ok(delete_answer(response)),
-        (Call::Txn(request), Response::Txn(response)) => txn_answer(request, response),
+        (Call::Range(_), Response::Range(response)) => Ok(encode_range_response(response)),
+        (Call::Put(_), Response::Put(response)) => Ok(encode_put_response(response)),
+        (Call::DeleteRange(_), Response::DeleteRange(response)) => Ok(encode_delete_response(response)),
+        (Call::Txn(request), Response::Txn(response)) => encode_txn_response(request, response),
         _ => Err(BadReply::wrong_kind()),
     }
 }
@@ -139,7 +139,7 @@ impl Fields {
     /// Adds the name of a number, or the number itself if it has no name.
     fn named(&mut self, name: &'static str, number: i32, names: &[&str]) {
         if number != 0 {
-            self.0.push((name, name_of(number, names)));
+            self.0.push((name, encode_enum(number, names)));
         }
     }
 }
@@ -150,7 +150,7 @@ impl From<Fields> for Value {
     }
 }
 
-fn name_of(number: i32, names: &[&str]) -> Value {
+fn encode_enum(number: i32, names: &[&str]) -> Value {
     let known = usize::try_from(number).ok().and_then(|index| names.get(index));
     known.map_or_else(|| i64::from(number).into(), |name| (*name).into())
 }
@@ -159,7 +159,7 @@ pub(crate) fn text(bytes: &[u8]) -> Value {
     Value::Text(String::from_utf8_lossy(bytes).into_owned())
 }
 
-fn range(request: &pb::RangeRequest) -> Value {
+fn encode_range(request: &pb::RangeRequest) -> Value {
     let mut fields = Fields::default();
     fields.text("key", &request.key);
     fields.text("end", &request.range_end);
@@ -177,7 +177,7 @@ fn range(request: &pb::RangeRequest) -> Value {
     fields.into()
 }
 
-fn put(request: &pb::PutRequest) -> Value {
+fn encode_put(request: &pb::PutRequest) -> Value {
     let mut fields = Fields::default();
     fields.text("key", &request.key);
     fields.text("value", &request.value);
@@ -188,7 +188,7 @@ fn put(request: &pb::PutRequest) -> Value {
     fields.into()
 }
 
-fn delete(request: &pb::DeleteRangeRequest) -> Value {
+fn encode_delete(request: &pb::DeleteRangeRequest) -> Value {
     let mut fields = Fields::default();
     fields.text("key", &request.key);
     fields.text("end", &request.range_end);
@@ -196,26 +196,29 @@ fn delete(request: &pb::DeleteRangeRequest) -> Value {
     fields.into()
 }
 
-fn txn(request: &pb::TxnRequest) -> Value {
-    let branch = |operations: &[pb::RequestOp]| Value::List(operations.iter().map(operation).collect());
+fn encode_txn(request: &pb::TxnRequest) -> Value {
+    let branch = |operations: &[pb::RequestOp]| Value::List(operations.iter().map(encode_operation).collect());
     Value::map([
-        ("if", Value::List(request.compare.iter().map(condition).collect())),
+        (
+            "if",
+            Value::List(request.compare.iter().map(encode_condition).collect()),
+        ),
         ("then", branch(&request.success)),
         ("else", branch(&request.failure)),
     ])
 }
 
-fn operation(operation: &pb::RequestOp) -> Value {
+fn encode_operation(operation: &pb::RequestOp) -> Value {
     match &operation.request {
-        Some(Request::RequestRange(request)) => Value::map([(function::RANGE, range(request))]),
-        Some(Request::RequestPut(request)) => Value::map([(function::PUT, put(request))]),
-        Some(Request::RequestDeleteRange(request)) => Value::map([(function::DELETE, delete(request))]),
-        Some(Request::RequestTxn(request)) => Value::map([(function::TXN, txn(request))]),
+        Some(Request::RequestRange(request)) => Value::map([(function::RANGE, encode_range(request))]),
+        Some(Request::RequestPut(request)) => Value::map([(function::PUT, encode_put(request))]),
+        Some(Request::RequestDeleteRange(request)) => Value::map([(function::DELETE, encode_delete(request))]),
+        Some(Request::RequestTxn(request)) => Value::map([(function::TXN, encode_txn(request))]),
         None => Fields::default().into(),
     }
 }
 
-fn condition(condition: &pb::Compare) -> Value {
+fn encode_condition(condition: &pb::Compare) -> Value {
     let to = match &condition.target_union {
         Some(
             TargetUnion::Version(number)
@@ -230,8 +233,8 @@ fn condition(condition: &pb::Compare) -> Value {
     fields.text("key", &condition.key);
     fields.text("end", &condition.range_end);
     fields.0.extend([
-        ("of", name_of(condition.target, &COMPARED)),
-        ("is", name_of(condition.result, &RESULTS)),
+        ("of", encode_enum(condition.target, &COMPARED)),
+        ("is", encode_enum(condition.result, &RESULTS)),
         ("to", to),
     ]);
     fields.into()
@@ -248,7 +251,7 @@ pub(crate) fn kv(kv: &KeyValue) -> Value {
     ])
 }
 
-fn range_answer(response: &pb::RangeResponse) -> Value {
+fn encode_range_response(response: &pb::RangeResponse) -> Value {
     let mut fields = Fields(vec![
         ("kvs", Value::List(response.kvs.iter().map(kv).collect())),
         ("count", response.count.into()),
@@ -257,18 +260,18 @@ fn range_answer(response: &pb::RangeResponse) -> Value {
     fields.into()
 }
 
-fn put_answer(response: &pb::PutResponse) -> Value {
+fn encode_put_response(response: &pb::PutResponse) -> Value {
     response.prev_kv.as_ref().map_or(Value::Null, kv)
 }
 
-fn delete_answer(response: &pb::DeleteRangeResponse) -> Value {
+fn encode_delete_response(response: &pb::DeleteRangeResponse) -> Value {
     Value::map([
         ("deleted", response.deleted.into()),
         ("prev", Value::List(response.prev_kvs.iter().map(kv).collect())),
     ])
 }
 
-fn txn_answer(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Value, BadReply> {
+fn encode_txn_response(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Value, BadReply> {
     let branch = if response.succeeded {
         &request.success
     } else {
@@ -282,12 +285,14 @@ fn txn_answer(request: &pb::TxnRequest, response: &pb::TxnResponse) -> Result<Va
         )));
     }
     let answer = |(operation, part): (&pb::RequestOp, &pb::ResponseOp)| match (&operation.request, &part.response) {
-        (Some(Request::RequestRange(_)), Some(Part::ResponseRange(response))) => Ok(range_answer(response)),
-        (Some(Request::RequestPut(_)), Some(Part::ResponsePut(response))) => Ok(put_answer(response)),
+        (Some(Request::RequestRange(_)), Some(Part::ResponseRange(response))) => Ok(encode_range_response(response)),
+        (Some(Request::RequestPut(_)), Some(Part::ResponsePut(response))) => Ok(encode_put_response(response)),
         (Some(Request::RequestDeleteRange(_)), Some(Part::ResponseDeleteRange(response))) => {
-            Ok(delete_answer(response))
+            Ok(encode_delete_response(response))
         }
-        (Some(Request::RequestTxn(request)), Some(Part::ResponseTxn(response))) => txn_answer(request, response),
+        (Some(Request::RequestTxn(request)), Some(Part::ResponseTxn(response))) => {
+            encode_txn_response(request, response)
+        }
         _ => Err(BadReply("the type of a result does not match its request".to_owned())),
     };
     let answers: Vec<Value> = branch
@@ -315,7 +320,7 @@ pub(crate) fn flag(input: &Value, name: &str) -> bool {
 }
 
 /// Returns the number of a name, or a number given as such; 0 if the field is missing.
-fn number_of(input: &Value, name: &str, names: &[&str]) -> Option<i32> {
+fn decode_enum(input: &Value, name: &str, names: &[&str]) -> Option<i32> {
     match input.get(name) {
         None => Some(0),
         Some(Value::Int(number)) => i32::try_from(*number).ok(),
@@ -327,14 +332,14 @@ fn number_of(input: &Value, name: &str, names: &[&str]) -> Option<i32> {
     }
 }
 
-fn range_of(input: &Value) -> Option<pb::RangeRequest> {
+fn decode_range(input: &Value) -> Option<pb::RangeRequest> {
     Some(pb::RangeRequest {
         key: bytes(input, "key"),
         range_end: bytes(input, "end"),
         limit: number(input, "limit"),
         revision: number(input, "revision"),
-        sort_order: number_of(input, "order", &ORDERS)?,
-        sort_target: number_of(input, "by", &TARGETS)?,
+        sort_order: decode_enum(input, "order", &ORDERS)?,
+        sort_target: decode_enum(input, "by", &TARGETS)?,
         serializable: flag(input, "serializable"),
         keys_only: flag(input, "keys_only"),
         count_only: flag(input, "count_only"),
@@ -345,7 +350,7 @@ fn range_of(input: &Value) -> Option<pb::RangeRequest> {
     })
 }
 
-fn put_of(input: &Value) -> Option<pb::PutRequest> {
+fn decode_put(input: &Value) -> Option<pb::PutRequest> {
     matches!(input, Value::Map(_)).then(|| pb::PutRequest {
         key: bytes(input, "key"),
         value: bytes(input, "value"),
@@ -356,7 +361,7 @@ fn put_of(input: &Value) -> Option<pb::PutRequest> {
     })
 }
 
-fn delete_of(input: &Value) -> Option<pb::DeleteRangeRequest> {
+fn decode_delete(input: &Value) -> Option<pb::DeleteRangeRequest> {
     matches!(input, Value::Map(_)).then(|| pb::DeleteRangeRequest {
         key: bytes(input, "key"),
         range_end: bytes(input, "end"),
@@ -364,33 +369,33 @@ fn delete_of(input: &Value) -> Option<pb::DeleteRangeRequest> {
     })
 }
 
-fn txn_of(input: &Value) -> Option<pb::TxnRequest> {
+fn decode_txn(input: &Value) -> Option<pb::TxnRequest> {
     let list = |name| match input.get(name) {
         Some(Value::List(list)) => Some(list.as_slice()),
         _ => None,
     };
     Some(pb::TxnRequest {
-        compare: list("if")?.iter().map(condition_of).collect::<Option<_>>()?,
-        success: list("then")?.iter().map(operation_of).collect::<Option<_>>()?,
-        failure: list("else")?.iter().map(operation_of).collect::<Option<_>>()?,
+        compare: list("if")?.iter().map(decode_condition).collect::<Option<_>>()?,
+        success: list("then")?.iter().map(decode_operation).collect::<Option<_>>()?,
+        failure: list("else")?.iter().map(decode_operation).collect::<Option<_>>()?,
     })
 }
 
-fn operation_of(operation: &Value) -> Option<pb::RequestOp> {
+fn decode_operation(operation: &Value) -> Option<pb::RequestOp> {
     let Value::Map(fields) = operation else { return None };
     let request = match fields.iter().next() {
         None => None,
-        Some((function::RANGE, input)) => Some(Request::RequestRange(range_of(input)?)),
-        Some((function::PUT, input)) => Some(Request::RequestPut(put_of(input)?)),
-        Some((function::DELETE, input)) => Some(Request::RequestDeleteRange(delete_of(input)?)),
-        Some((function::TXN, input)) => Some(Request::RequestTxn(txn_of(input)?)),
+        Some((function::RANGE, input)) => Some(Request::RequestRange(decode_range(input)?)),
+        Some((function::PUT, input)) => Some(Request::RequestPut(decode_put(input)?)),
+        Some((function::DELETE, input)) => Some(Request::RequestDeleteRange(decode_delete(input)?)),
+        Some((function::TXN, input)) => Some(Request::RequestTxn(decode_txn(input)?)),
         Some(_) => return None,
     };
     Some(pb::RequestOp { request })
 }
 
-fn condition_of(input: &Value) -> Option<pb::Compare> {
-    let target = number_of(input, "of", &COMPARED)?;
+fn decode_condition(input: &Value) -> Option<pb::Compare> {
+    let target = decode_enum(input, "of", &COMPARED)?;
     let target_union = match (input.get("to")?, CompareTarget::try_from(target).ok()?) {
         (Value::Null, _) => None,
         (Value::Text(text), _) => Some(TargetUnion::Value(Bytes::copy_from_slice(text.as_bytes()))),
@@ -401,7 +406,7 @@ fn condition_of(input: &Value) -> Option<pb::Compare> {
         _ => return None,
     };
     Some(pb::Compare {
-        result: number_of(input, "is", &RESULTS)?,
+        result: decode_enum(input, "is", &RESULTS)?,
         target,
         key: bytes(input, "key"),
         range_end: bytes(input, "end"),

@@ -107,7 +107,7 @@ mod tests {
     use crate::recorder::Reply;
 
     #[test]
-    fn it_resumes_until_it_reaches_the_revision_of_the_list() {
+    fn final_watch_resumes_until_list_revision() {
         let mut watch = FinalWatch::new();
         let mut respond = |responses: Vec<Value>| {
             let reply = Reply {

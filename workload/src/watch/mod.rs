@@ -81,7 +81,7 @@ impl Watches {
         }
     }
 
-    fn any_key(&self, rng: &mut ChaCha8Rng) -> Bytes {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> Bytes {
         key_name(rng.random_range(0..self.keys.get())).into()
     }
 
@@ -107,7 +107,7 @@ impl Watches {
     }
 
     /// Chooses a revision to compact: often one that deleted a key.
-    fn to_compact(&self, rng: &mut ChaCha8Rng) -> i64 {
+    fn draw_compaction_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
         let back = rng.random_range(0..REVISIONS_BACK_MAX);
         let at_delete = rng.random_bool(0.5);
         if at_delete && self.deleted > self.compacted {
@@ -117,7 +117,7 @@ impl Watches {
     }
 
     /// Chooses the start revision of a new watch; 0 for the present.
-    fn start(&self, rng: &mut ChaCha8Rng) -> i64 {
+    fn draw_start_revision(&self, rng: &mut ChaCha8Rng) -> i64 {
         let back = rng.random_range(0..REVISIONS_BACK_MAX);
         let ahead = rng.random_range(1..=REVISIONS_AHEAD_MAX);
         match rng.random_range(0..12) {
@@ -129,7 +129,7 @@ impl Watches {
         }
     }
 
-    fn watch(&mut self, rng: &mut ChaCha8Rng) -> pb::WatchCreateRequest {
+    fn draw_watch_request(&mut self, rng: &mut ChaCha8Rng) -> pb::WatchCreateRequest {
         let resumes = rng.random_bool(0.5);
         if let Some(ended) = self.ended.take().filter(|_| resumes) {
             return ended;
@@ -150,7 +150,7 @@ impl Watches {
         pb::WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),
-            start_revision: self.start(rng),
+            start_revision: self.draw_start_revision(rng),
             progress_notify: rng.random_bool(0.2),
             filters: match rng.random_range(0..12) {
                 0 => vec![0],
@@ -163,10 +163,10 @@ impl Watches {
         }
     }
 
-    fn plan(&mut self, rng: &mut ChaCha8Rng) -> Plan {
+    fn draw_plan(&mut self, rng: &mut ChaCha8Rng) -> Plan {
         let count = rng.random_range(1..=WATCHES_MAX);
         Plan {
-            watches: (0..count).map(|_| self.watch(rng)).collect(),
+            watches: (0..count).map(|_| self.draw_watch_request(rng)).collect(),
             progress: (rng.random_range(-PROGRESS_MAX..=PROGRESS_MAX)).max(0),
             cancels: rng.random_bool(0.3),
             listens: Duration::from_millis(rng.random_range(WATCH_DURATION_MS)),
@@ -248,16 +248,16 @@ pub(crate) fn delete(key: Bytes, range_end: Bytes) -> pb::DeleteRangeRequest {
 
 impl Generator for Watches {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let key = self.any_key(rng);
+        let key = self.random_key(rng);
         let call = match rng.random_range(0..100) {
-            0..22 => return Op::of_service(WATCH, self.plan(rng).input(), Access::Read),
+            0..22 => return Op::of_service(WATCH, self.draw_plan(rng).input(), Access::Read),
             22..25 => {
-                let input = requests::compaction(self.to_compact(rng), rng.random_bool(0.3));
+                let input = requests::compaction(self.draw_compaction_revision(rng), rng.random_bool(0.3));
                 return Op::of_service(function::COMPACT, input, Access::Write);
             }
             25..50 => Call::Put(self.put(key)),
             50..66 => Call::DeleteRange(delete(key, Bytes::new())),
-            66..70 => Call::DeleteRange(delete(key, self.any_key(rng))),
+            66..70 => Call::DeleteRange(delete(key, self.random_key(rng))),
             70..90 => self.txn(rng),
             _ => list(),
         };
@@ -355,10 +355,10 @@ mod tests {
     }
 
     #[test]
-    fn a_third_of_the_watches_begins_where_the_history_does() {
+    fn one_third_of_watches_start_at_oldest_revision() {
         let mut generator = generator();
         let mut rng = rng(3);
-        let plans = (0..1_000).map(|_| generator.plan(&mut rng));
+        let plans = (0..1_000).map(|_| generator.draw_plan(&mut rng));
         let starts: Vec<i64> = plans
             .flat_map(|plan| plan.watches)
             .map(|watch| watch.start_revision)
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_request_comes_and_is_read_back_from_its_record() {
+    fn every_request_kind_is_generated_and_round_trips() {
         let mut generator = generator();
         let mut rng = rng(5);
         let ops: Vec<Op> = (0..1_000).map(|_| generator.next(&mut rng)).collect();

@@ -58,7 +58,7 @@ impl Plan {
     /// Returns the recorded form of the plan.
     pub fn input(&self) -> Value {
         let mut fields = Fields::default();
-        let watches = self.watches.iter().map(watch).collect();
+        let watches = self.watches.iter().map(encode_watch).collect();
         fields.value("watches", Value::List(watches));
         fields.number("progress", self.progress);
         fields.flag("cancel", self.cancels);
@@ -72,7 +72,7 @@ impl Plan {
             return None;
         };
         Some(Self {
-            watches: watches.iter().map(watch_of).collect::<Option<_>>()?,
+            watches: watches.iter().map(decode_watch).collect::<Option<_>>()?,
             progress: number(input, "progress"),
             cancels: flag(input, "cancel"),
             listens: Duration::from_millis(u64::try_from(number(input, "ms")).ok()?),
@@ -108,7 +108,7 @@ impl Plan {
     }
 }
 
-fn watch(request: &pb::WatchCreateRequest) -> Value {
+fn encode_watch(request: &pb::WatchCreateRequest) -> Value {
     let mut fields = Fields::default();
     fields.text("key", &request.key);
     fields.text("end", &request.range_end);
@@ -124,7 +124,7 @@ fn watch(request: &pb::WatchCreateRequest) -> Value {
     fields.into()
 }
 
-fn watch_of(input: &Value) -> Option<pb::WatchCreateRequest> {
+fn decode_watch(input: &Value) -> Option<pb::WatchCreateRequest> {
     let filter = |name: &Value| {
         let index = FILTERS.iter().position(|known| name.as_text() == Some(known))?;
         i32::try_from(index).ok()
@@ -148,7 +148,7 @@ fn watch_of(input: &Value) -> Option<pb::WatchCreateRequest> {
 /// Returns the recorded form of the responses.
 pub fn output(watched: &WatchResult) -> Value {
     let mut fields = Fields::default();
-    let responses = watched.responses.iter().map(response).collect();
+    let responses = watched.responses.iter().map(encode_response).collect();
     fields.value("responses", Value::List(responses));
     if let Some(why) = &watched.broken {
         fields.value("broken", why.as_str().into());
@@ -156,7 +156,7 @@ pub fn output(watched: &WatchResult) -> Value {
     fields.into()
 }
 
-fn response(response: &pb::WatchResponse) -> Value {
+fn encode_response(response: &pb::WatchResponse) -> Value {
     let mut fields = Fields::default();
     fields.number("watch", response.watch_id);
     fields.number("revision", response.header.as_ref().map_or(0, |header| header.revision));
@@ -166,12 +166,15 @@ fn response(response: &pb::WatchResponse) -> Value {
     fields.text("why", response.cancel_reason.as_bytes());
     fields.flag("fragment", response.fragment);
     if !response.events.is_empty() {
-        fields.value("events", Value::List(response.events.iter().map(event).collect()));
+        fields.value(
+            "events",
+            Value::List(response.events.iter().map(encode_event).collect()),
+        );
     }
     fields.into()
 }
 
-fn event(event: &Event) -> Value {
+fn encode_event(event: &Event) -> Value {
     let mut fields = Fields::default();
     let now = event.kv.clone().unwrap_or_default();
     if event.r#type == EventType::Delete as i32 {
@@ -196,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_reads_back_from_its_record() {
+    fn watch_plan_round_trips_through_history() {
         let plan = Plan {
             watches: vec![
                 pb::WatchCreateRequest {
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_received_is_recorded_in_order() {
+    fn watch_responses_are_recorded_in_order() {
         let header = |revision| {
             Some(pb::ResponseHeader {
                 revision,

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_that_comes_back_is_zeros_again() {
+    fn reused_buffer_is_zeroed() {
         let mut long = LongReadBuffer::zeros(LONG);
         long.write(3, b"abc");
         long.write(6, b"def");

@@ -32,7 +32,7 @@ pub fn cover_leader(schedule: &mut Schedule) {
         if !targets.iter().any(|select| hits_leader(select))
             && let Some(first) = targets.first_mut()
         {
-            let otherwise = named(first).unwrap_or(NodeId(1));
+            let otherwise = fallback_node(first).unwrap_or(NodeId(1));
             **first = Select::Leader { otherwise };
         }
     }
@@ -75,15 +75,15 @@ pub fn cover_any_node(schedule: &mut Schedule, nodes: u16, finds_leader: bool) {
     if finds_leader {
         cover_leader(schedule);
     } else {
-        pause_each(schedule, nodes);
+        pause_every_node(schedule, nodes);
     }
 }
 
 /// Pauses every node. The pauses replace faults whose kind has had its turn; if those are too few, the remaining nodes
 /// share the time of the first pause.
-fn pause_each(schedule: &mut Schedule, nodes: u16) {
+fn pause_every_node(schedule: &mut Schedule, nodes: u16) {
     let paused: BTreeSet<NodeId> = targets(schedule, FaultKind::Pause)
-        .filter_map(|select| named(select))
+        .filter_map(|select| fallback_node(select))
         .collect();
     let steps = &mut schedule.steps;
     let Some(first) = steps.iter().position(|step| step.fault.kind() == FaultKind::Pause) else {
@@ -97,7 +97,7 @@ fn pause_each(schedule: &mut Schedule, nodes: u16) {
     let mut seen = BTreeSet::new();
     for step in steps.iter_mut() {
         let is_repeated = match &step.fault {
-            Fault::Pause { select } => named(select).is_none_or(|node| !seen.insert(node)),
+            Fault::Pause { select } => fallback_node(select).is_none_or(|node| !seen.insert(node)),
             Fault::Kill { select: Select::All } => !kinds.insert(None),
             // All named faults have this kind.
             other if other.kind() == FaultKind::Recorded => false,
@@ -135,7 +135,7 @@ fn targets(schedule: &mut Schedule, kind: FaultKind) -> impl Iterator<Item = &mu
 }
 
 /// Returns the node that a fault on one node hits if the leader is unknown.
-fn named(select: &Select) -> Option<NodeId> {
+fn fallback_node(select: &Select) -> Option<NodeId> {
     match select {
         Select::Nodes { nodes } => nodes.first().copied(),
         Select::Leader { otherwise } => Some(*otherwise),
@@ -151,7 +151,7 @@ mod tests {
     use crate::{View, draw, resolve};
 
     /// Returns the nodes that the faults of a kind hit.
-    fn hit(schedule: &mut Schedule, kind: FaultKind, leader: Option<NodeId>) -> BTreeSet<NodeId> {
+    fn nodes_hit_by(schedule: &mut Schedule, kind: FaultKind, leader: Option<NodeId>) -> BTreeSet<NodeId> {
         let view = View {
             members: (1..=3).map(NodeId).collect(),
             leader,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_working_node_is_killed_and_paused_and_no_kind_is_dropped() {
+    fn active_node_is_killed_and_paused_without_dropping_fault_kinds() {
         use FaultKind::{Isolate, IsolateInbound, IsolateOutbound, Kill, LinkDelay, Pause};
         let kinds = BTreeSet::from([Kill, Pause, Isolate, IsolateInbound, IsolateOutbound, LinkDelay]);
         for (seed, seconds) in (0..50).flat_map(|seed| [(seed, 15), (seed, 30)]) {
@@ -175,9 +175,12 @@ mod tests {
             cover_any_node(&mut unknown, 3, false);
             for kind in [Kill, Pause] {
                 for leader in (1..=3).map(NodeId) {
-                    assert!(hit(&mut known, kind, Some(leader)).contains(&leader), "{known:?}");
+                    assert!(
+                        nodes_hit_by(&mut known, kind, Some(leader)).contains(&leader),
+                        "{known:?}"
+                    );
                 }
-                assert_eq!(hit(&mut unknown, kind, None).len(), 3, "{unknown:?}");
+                assert_eq!(nodes_hit_by(&mut unknown, kind, None).len(), 3, "{unknown:?}");
             }
             let tried: BTreeSet<FaultKind> = unknown.steps.iter().map(|step| step.fault.kind()).collect();
             assert_eq!(tried, kinds);

@@ -28,7 +28,7 @@ pub(crate) fn draw(settings: &Settings, state: &State) -> String {
         "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{height}' viewBox='0 0 {WIDTH} {height}' \
          font-family='sans-serif' font-size='13'><rect width='{WIDTH}' height='{height}' fill='#f7f9fa'/>"
     );
-    text(&mut svg, LOG, 20, "log: each number is the term of an entry");
+    draw_text(&mut svg, LOG, 20, "log: each number is the term of an entry");
     for node in 0..settings.nodes {
         draw_node(&mut svg, state, node, 30 + ROW * usize::from(node));
     }
@@ -42,14 +42,14 @@ pub(crate) fn draw(settings: &Settings, state: &State) -> String {
             read.leader + 1
         )
     });
-    text(&mut svg, 10, below + 20, &(known + &read));
+    draw_text(&mut svg, 10, below + 20, &(known + &read));
     for (index, (colour, meaning)) in LEGEND.iter().enumerate() {
         let y = below + 34 + 18 * index;
         let _ = write!(
             svg,
             "<rect x='10' y='{y}' width='14' height='12' fill='{colour}' stroke='#142b46'/>"
         );
-        text(&mut svg, 32, y + 11, meaning);
+        draw_text(&mut svg, 32, y + 11, meaning);
     }
     svg + "</svg>"
 }
@@ -68,7 +68,7 @@ fn draw_node(svg: &mut String, state: &State, index: NodeIndex, y: usize) {
     let name = format!("n{}", index + 1);
     let weight = if node.leads() { "bold" } else { "normal" };
     let _ = write!(svg, "<g font-weight='{weight}'>");
-    text(svg, 10, y + 20, &format!("{name}  {does}"));
+    draw_text(svg, 10, y + 20, &format!("{name}  {does}"));
     svg.push_str("</g>");
     for (entry, place) in node.log.entries().iter().zip(1u8..) {
         let fill = if place <= node.snapshot {
@@ -107,7 +107,7 @@ fn draw_node(svg: &mut String, state: &State, index: NodeIndex, y: usize) {
     }
 }
 
-fn text(svg: &mut String, x: usize, y: usize, text: &str) {
+fn draw_text(svg: &mut String, x: usize, y: usize, text: &str) {
     let _ = write!(
         svg,
         "<text x='{x}' y='{y}' fill='#142b46' xml:space='preserve'>{text}</text>"
@@ -120,7 +120,7 @@ mod tests {
     use crate::{Layer, Step, follow};
 
     #[test]
-    fn a_state_is_drawn_with_its_leader_and_its_logs() {
+    fn drawing_shows_leader_and_logs() {
         let settings = Layer::Core.settings();
         let vote = Step::Vote {
             candidate: 0,

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_in_their_bounds_and_reach_them() {
+    fn random_numbers_span_exactly_their_range() {
         let mut rng = rng();
         let drawn: std::collections::BTreeSet<u64> = (0..200).map(|_| below(&mut rng, 5)).collect();
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_is_usual_or_in_its_tail() {
+    fn delay_falls_in_usual_or_tail_range() {
         let delay = Delay {
             min: Duration::from_millis(1),
             max: Duration::from_millis(2),

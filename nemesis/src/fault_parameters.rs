@@ -28,23 +28,23 @@ const RARE_POINTS: f64 = 0.6;
 
 /// Returns the fault of `kind` for the step with this label; `earlier` faults of the kind precede it.
 pub(crate) fn draw_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
-    let fault = aim_at_nodes(plan, kind, label, earlier);
+    let fault = draw_node_fault(plan, kind, label, earlier);
     match fault {
         Fault::Link { effect, .. } if plan.aims_at_single_links && plan.nodes > 1 => {
-            single_link(plan, label, effect).unwrap_or(fault)
+            draw_directed_link_fault(plan, label, effect).unwrap_or(fault)
         }
         _ => fault,
     }
 }
 
 /// Returns a fault of one directed link between the leader and a follower, for some of the steps.
-fn single_link(plan: &Plan, label: u32, effect: LinkEffect) -> Option<Fault> {
+fn draw_directed_link_fault(plan: &Plan, label: u32, effect: LinkEffect) -> Option<Fault> {
     // A separate stream, so that schedules without it stay the same.
     let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
     if !rng.random_bool(SINGLE_LINKS) {
         return None;
     }
-    let otherwise = plan.any_node(rng);
+    let otherwise = plan.random_node(rng);
     let leader = Select::Leader { otherwise };
     let follower = Select::Follower {
         place: rng.random_range(1..plan.nodes),
@@ -58,9 +58,9 @@ fn single_link(plan: &Plan, label: u32, effect: LinkEffect) -> Option<Fault> {
     Some(Fault::DirectedLink { from, to, effect })
 }
 
-fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
+fn draw_node_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault {
     let rng = &mut plan.rng(label, DrawPurpose::Target);
-    let node = plan.any_node(rng);
+    let node = plan.random_node(rng);
     let one = Select::Nodes { nodes: vec![node] };
     let leader = Select::Leader { otherwise: node };
     // A separate stream, so that schedules without it stay the same.
@@ -94,11 +94,11 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             moment: Moment::Now,
         },
         FaultKind::CrashAfterPolls => Fault::Crash {
-            outage: any_outage(strength),
+            outage: random_outage(strength),
             moment: Moment::Polls {
                 polls: strength.random_range(0..=POLLS_MAX),
             },
-            select: usually_first(strength, leader_or_one, Select::All),
+            select: pick_favoring_first(strength, leader_or_one, Select::All),
         },
         FaultKind::CrashAtPoint => {
             let is_rare = strength.random_bool(RARE_POINTS) && !plan.rare_points.is_empty();
@@ -106,15 +106,15 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             let point = points.choose(strength).cloned().unwrap_or_default();
             let passes = strength.random_range(0..=PASSES_MAX);
             Fault::Crash {
-                outage: any_outage(strength),
+                outage: random_outage(strength),
                 moment: Moment::Point {
                     point,
                     passes: if is_rare { 0 } else { passes },
                 },
                 select: if is_rare {
-                    usually_first(strength, Select::All, leader_or_one)
+                    pick_favoring_first(strength, Select::All, leader_or_one)
                 } else {
-                    usually_first(strength, leader_or_one, Select::All)
+                    pick_favoring_first(strength, leader_or_one, Select::All)
                 },
             }
         }
@@ -124,7 +124,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             percent: *pick(strength, &[50, 80, 95]),
         },
         FaultKind::Restart => Fault::Restart {
-            select: usually_first(strength, Select::All, leader_or_one),
+            select: pick_favoring_first(strength, Select::All, leader_or_one),
         },
         FaultKind::Upgrade => Fault::Upgrade { select: leader_or_one },
         // The only fault in which an old leader still believes that it leads while a new one is elected, so the first
@@ -141,7 +141,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
             direction: *pick(strength, &[Direction::Both, Direction::Inbound, Direction::Outbound]),
         },
         FaultKind::Split => Fault::Split {
-            select: usually_first(strength, some_nodes(plan, rng), Select::Majority { first: node }),
+            select: pick_favoring_first(strength, select_up_to_half(plan, rng), Select::Majority { first: node }),
         },
         // If the leader hears both halves, only links between followers are cut, on which nothing may be sent.
         FaultKind::Bridge if earlier == 0 && plan.aims_at_single_links => Fault::Bridge {
@@ -152,60 +152,60 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         },
         FaultKind::Bridge => Fault::Bridge { select: leader_or_one },
         FaultKind::Ring => Fault::Ring { select: Select::All },
-        FaultKind::LinkDelay => link(strength, leader_or_one, |rng| {
+        FaultKind::LinkDelay => draw_link_fault(strength, leader_or_one, |rng| {
             let max_ms = *pick(rng, &[20, 100, 400, 1500]);
             LinkEffect::Delay {
                 min_ms: rng.random_range(0..=max_ms / 2),
                 max_ms,
             }
         }),
-        FaultKind::LinkLoss => link(strength, leader_or_one, |rng| LinkEffect::Loss {
+        FaultKind::LinkLoss => draw_link_fault(strength, leader_or_one, |rng| LinkEffect::Loss {
             percent: *pick(rng, &[5, 20, 50, 90]),
         }),
-        FaultKind::LinkDuplicate => link(strength, leader_or_one, |rng| LinkEffect::Duplicate {
+        FaultKind::LinkDuplicate => draw_link_fault(strength, leader_or_one, |rng| LinkEffect::Duplicate {
             percent: *pick(rng, &[10, 50, 100]),
         }),
-        FaultKind::LinkReorder => link(strength, leader_or_one, |rng| LinkEffect::Reorder {
+        FaultKind::LinkReorder => draw_link_fault(strength, leader_or_one, |rng| LinkEffect::Reorder {
             percent: *pick(rng, &[10, 50]),
             max_ms: *pick(rng, &[20, 200, 1000]),
         }),
-        FaultKind::LinkSlow => link(strength, leader_or_one, |rng| LinkEffect::Slow {
+        FaultKind::LinkSlow => draw_link_fault(strength, leader_or_one, |rng| LinkEffect::Slow {
             bytes_per_second: *pick(rng, &[2_000, 20_000, 200_000]),
         }),
-        FaultKind::LinkHold => link(strength, leader_or_one, |_| LinkEffect::Hold),
-        FaultKind::LinkRefuse => link(strength, leader_or_one, |_| LinkEffect::Refuse),
+        FaultKind::LinkHold => draw_link_fault(strength, leader_or_one, |_| LinkEffect::Hold),
+        FaultKind::LinkRefuse => draw_link_fault(strength, leader_or_one, |_| LinkEffect::Refuse),
         FaultKind::SlowSync => {
             let max_ms = *pick(strength, &[30, 200, 1000]);
             let min_ms = strength.random_range(0..=max_ms / 2);
             Fault::Disk {
                 effect: DiskEffect::SlowSync { min_ms, max_ms },
-                select: usually_first(strength, leader_or_one, Select::All),
+                select: pick_favoring_first(strength, leader_or_one, Select::All),
             }
         }
         FaultKind::SyncError => {
             let percent = *pick(strength, &[5, 100]);
-            disk(leader_or_one, DiskEffect::SyncError { percent })
+            disk_fault(leader_or_one, DiskEffect::SyncError { percent })
         }
         FaultKind::WriteError => {
             let percent = *pick(strength, &[5, 100]);
-            disk(leader_or_one, DiskEffect::WriteError { percent })
+            disk_fault(leader_or_one, DiskEffect::WriteError { percent })
         }
-        FaultKind::DiskFull => disk(leader_or_one, DiskEffect::Full),
+        FaultKind::DiskFull => disk_fault(leader_or_one, DiskEffect::Full),
         // These faults lose acknowledged data, so they may only hit nodes without which a quorum still keeps it.
         FaultKind::BitRot => {
             let sectors = strength.random_range(1..=4);
-            disk(one_of_faulty_minority(plan, rng, node), DiskEffect::BitRot { sectors })
+            disk_fault(one_of_faulty_minority(plan, rng, node), DiskEffect::BitRot { sectors })
         }
         FaultKind::LatentSector => {
             let sectors = strength.random_range(1..=4);
-            disk(
+            disk_fault(
                 one_of_faulty_minority(plan, rng, node),
                 DiskEffect::LatentSector { sectors },
             )
         }
         FaultKind::LyingSync => {
             let percent = *pick(strength, &[10, 100]);
-            disk(
+            disk_fault(
                 one_of_faulty_minority(plan, rng, node),
                 DiskEffect::LyingSync { percent },
             )
@@ -216,31 +216,35 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         },
         FaultKind::DeletedFiles => Fault::Folder {
             select: one_of_faulty_minority(plan, rng, node),
-            effect: FolderEffect::Deleted { part: part(strength) },
+            effect: FolderEffect::Deleted {
+                part: draw_disk_part(strength),
+            },
         },
         FaultKind::CutFile => Fault::Folder {
             select: one_of_faulty_minority(plan, rng, node),
             effect: FolderEffect::Cut {
-                part: part(strength),
+                part: draw_disk_part(strength),
                 percent: strength.random_range(0..100),
             },
         },
         FaultKind::OldFiles => Fault::Folder {
             select: one_of_faulty_minority(plan, rng, node),
-            effect: FolderEffect::Restored { part: part(strength) },
+            effect: FolderEffect::Restored {
+                part: draw_disk_part(strength),
+            },
         },
         // Drifts far beyond those of real clocks, and jumps as after a suspend or a manual change.
         FaultKind::ClockDrift => {
             let ppm = strength.random_range(20_000..=300_000) * pick(strength, &[-1, 1]);
-            clock(leader_or_one, ClockEffect::Drift { ppm })
+            clock_fault(leader_or_one, ClockEffect::Drift { ppm })
         }
         FaultKind::ClockJump => {
             let by_ms = *pick(strength, &[50, 500, 3_000, 60_000]);
-            clock(leader_or_one, ClockEffect::Jump { by_ms })
+            clock_fault(leader_or_one, ClockEffect::Jump { by_ms })
         }
         FaultKind::WallJump => {
             let by_ms = *pick(strength, &[500, 60_000, 86_400_000]) * pick(strength, &[-1, 1]);
-            clock(leader_or_one, ClockEffect::WallJump { by_ms })
+            clock_fault(leader_or_one, ClockEffect::WallJump { by_ms })
         }
         FaultKind::MemberReplace => Fault::MemberReplace { select: leader_or_one },
         FaultKind::MemberGrow => Fault::MemberGrow { select: Select::Spare },
@@ -252,7 +256,7 @@ fn aim_at_nodes(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fault
         },
         FaultKind::Recorded => unreachable!("no schedule has a fault of another tool"),
         FaultKind::Snapshot => Fault::Snapshot {
-            select: usually_first(strength, leader_or_one, Select::All),
+            select: pick_favoring_first(strength, leader_or_one, Select::All),
         },
     }
 }
@@ -262,7 +266,7 @@ fn isolate(select: Select, direction: Direction) -> Fault {
 }
 
 /// Returns a fault of links. Effects range from barely noticeable to fatal for a cluster with etcd's timeouts.
-fn link(rng: &mut ChaCha8Rng, select: Select, effect: impl FnOnce(&mut ChaCha8Rng) -> LinkEffect) -> Fault {
+fn draw_link_fault(rng: &mut ChaCha8Rng, select: Select, effect: impl FnOnce(&mut ChaCha8Rng) -> LinkEffect) -> Fault {
     let directions = [
         Direction::Both,
         Direction::Both,
@@ -276,16 +280,16 @@ fn link(rng: &mut ChaCha8Rng, select: Select, effect: impl FnOnce(&mut ChaCha8Rn
     }
 }
 
-fn disk(select: Select, effect: DiskEffect) -> Fault {
+fn disk_fault(select: Select, effect: DiskEffect) -> Fault {
     Fault::Disk { select, effect }
 }
 
-fn clock(select: Select, effect: ClockEffect) -> Fault {
+fn clock_fault(select: Select, effect: ClockEffect) -> Fault {
     Fault::Clock { select, effect }
 }
 
 /// Returns mostly the log, which has the data that was acknowledged last.
-fn part(rng: &mut ChaCha8Rng) -> FolderPart {
+fn draw_disk_part(rng: &mut ChaCha8Rng) -> FolderPart {
     *pick(
         rng,
         &[
@@ -308,11 +312,11 @@ fn pick<'a, T>(rng: &mut ChaCha8Rng, choices: &'a [T]) -> &'a T {
 }
 
 /// Returns `first` three times out of four, and otherwise `other`.
-fn usually_first(rng: &mut ChaCha8Rng, first: Select, other: Select) -> Select {
+fn pick_favoring_first(rng: &mut ChaCha8Rng, first: Select, other: Select) -> Select {
     if rng.random_bool(0.75) { first } else { other }
 }
 
-fn any_outage(rng: &mut ChaCha8Rng) -> Outage {
+fn random_outage(rng: &mut ChaCha8Rng) -> Outage {
     *pick(
         rng,
         &[Outage::Machine, Outage::Machine, Outage::Reboot, Outage::Process],
@@ -320,7 +324,7 @@ fn any_outage(rng: &mut ChaCha8Rng) -> Outage {
 }
 
 /// Selects some nodes, at least one and at most half.
-fn some_nodes(plan: &Plan, rng: &mut ChaCha8Rng) -> Select {
+fn select_up_to_half(plan: &Plan, rng: &mut ChaCha8Rng) -> Select {
     let mut nodes: Vec<NodeId> = (1..=plan.nodes).map(NodeId).collect();
     nodes.shuffle(rng);
     nodes.truncate(rng.random_range(1..=usize::from(plan.nodes / 2).max(1)));
