@@ -93,7 +93,7 @@ impl BuiltInClient {
     /// # Errors
     /// Returns an error if it fails or takes too long.
     pub async fn check(&self) -> Result<String, ClientError> {
-        within(CHECK_TIMEOUT, self.service()?.check()).await
+        with_timeout(CHECK_TIMEOUT, self.service()?.check()).await
     }
 
     /// Calls [`Service::round_trip`].
@@ -106,7 +106,7 @@ impl BuiltInClient {
     /// # Errors
     /// Returns an error if it fails or takes too long.
     pub async fn set_up(&self) -> Result<(), ClientError> {
-        let profile = within(SETUP_TIMEOUT, self.service()?.set_up_with_profile()).await?;
+        let profile = with_timeout(SETUP_TIMEOUT, self.service()?.set_up_with_profile()).await?;
         self.profile.get_or_init(|| profile);
         Ok(())
     }
@@ -129,7 +129,7 @@ impl BuiltInClient {
         let Some(service) = self.service.get().filter(|_| !self.options.owns_servers) else {
             return Ok(());
         };
-        within(SETUP_TIMEOUT, service.tear_down()).await.map_err(|error| {
+        with_timeout(SETUP_TIMEOUT, service.tear_down()).await.map_err(|error| {
             let name = &self.options.name;
             ClientError::Server(format!(
                 "cannot remove the run's data: {error}; remove everything whose name starts with {name}"
@@ -142,7 +142,7 @@ impl BuiltInClient {
     /// # Errors
     /// Returns an error if the server does not accept the connection.
     pub async fn connect(&self, endpoint: usize, client: Option<u32>) -> Result<Box<dyn Connection>, ClientError> {
-        within(LOGIN_TIMEOUT, self.service()?.connect(endpoint, client)).await
+        with_timeout(LOGIN_TIMEOUT, self.service()?.connect(endpoint, client)).await
     }
 
     /// Calls [`Service::overlapping_transactions`].
@@ -164,7 +164,10 @@ impl fmt::Debug for BuiltInClient {
     }
 }
 
-async fn within<T>(limit: Duration, step: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+async fn with_timeout<T>(
+    limit: Duration,
+    step: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
     let late = |_| ClientError::Server(format!("the server did not respond within {limit:?}"));
     timeout(limit, step).await.map_err(late)?
 }

@@ -183,7 +183,7 @@ pub fn fault_summaries(events: &[Event], end_ns: u64) -> Vec<FaultSummary> {
             Event::Leader(_) => has_leader = true,
             Event::Nemesis(event) => {
                 let fault = faults.entry(event.step).or_insert_with(|| new_fault_summary(event));
-                take(fault, event);
+                add_nemesis_event(fault, event);
                 if !has_leader && matches!(fault.fault.select(), Select::Leader { .. } | Select::Follower { .. }) {
                     fault.fault = event.fault.clone().aimed_at(fault.nodes.clone());
                 }
@@ -218,7 +218,7 @@ fn new_fault_summary(event: &NemesisEvent) -> FaultSummary {
 }
 
 /// Adds an event to the summary of its fault.
-fn take(fault: &mut FaultSummary, event: &NemesisEvent) {
+fn add_nemesis_event(fault: &mut FaultSummary, event: &NemesisEvent) {
     if !event.nodes.is_empty() {
         fault.nodes.clone_from(&event.nodes);
     }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn latency_is_that_of_ok_operations() {
+    fn latency_counts_only_ok_operations() {
         let mut operations: Vec<Operation> = (1..=100)
             .map(|us| operation("write", Ending::Ok, Some(us * 10)))
             .collect();
@@ -281,14 +281,14 @@ mod tests {
     }
 
     #[test]
-    fn latencies_of_nothing_and_of_zero_are_no_trouble() {
+    fn handles_empty_and_zero_latencies() {
         assert_eq!(function_counts(&[]), []);
         let counts = function_counts(&[operation("read", Ending::Ok, Some(0))]);
         assert_eq!(counts[0].latency_us, Some([0, 0, 0]));
     }
 
     #[test]
-    fn a_client_that_goes_on_as_another_process_is_one() {
+    fn client_with_new_process_id_is_counted_once() {
         let invoke = |seq, process| {
             Event::Invoke(Invocation {
                 seq: Seq(seq),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_leads_until_another_is_seen_or_its_process_ends() {
+    fn leader_span_ends_at_new_leader_or_process_exit() {
         let killed = Event::Node(NodeEvent {
             seq: Seq(60),
             time_ns: 60,
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_was_seen_to_lead_is_called_the_leader() {
+    fn only_observed_leader_is_labeled_leader() {
         let events = [
             nemesis(10, 0, NemesisAction::Start, ""),
             leader(20, 2, 1),

@@ -12,7 +12,7 @@ use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FaultKind, Finding, Outcome, Property, PropertyClass, Report};
 
-use crate::{picture, words};
+use crate::{cluster_state, words};
 
 /// Maximum length of a text, in characters.
 pub(crate) const TEXT_CHARS_MAX: usize = 10_000;
@@ -144,9 +144,9 @@ fn describe(text: &mut String, finding: &Finding) {
         let _ = writeln!(text, "{}", clean(line));
     }
     if let Some(drawn) = &finding.picture {
-        let _ = writeln!(text, "{}:", clean(&picture::caption(drawn)));
-        for member in drawn.members.iter().take(picture::MEMBERS_MAX) {
-            let _ = writeln!(text, "  {}", clean(&picture::row(member).join(" | ")));
+        let _ = writeln!(text, "{}:", clean(&cluster_state::caption(drawn)));
+        for member in drawn.members.iter().take(cluster_state::MEMBERS_MAX) {
+            let _ = writeln!(text, "  {}", clean(&cluster_state::row(member).join(" | ")));
         }
     }
     for (index, operation) in finding.operations.iter().enumerate().take(OPERATIONS_MAX) {

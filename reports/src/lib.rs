@@ -16,6 +16,7 @@
 #![doc(hidden)]
 
 pub mod campaign;
+mod cluster_state;
 mod collect;
 mod findings;
 mod html;
@@ -24,7 +25,6 @@ pub mod isolation;
 mod junit;
 #[doc(hidden)]
 pub mod outage;
-mod picture;
 pub mod statements;
 mod summary;
 mod svg;

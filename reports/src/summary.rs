@@ -9,7 +9,7 @@ use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{Finding, Outcome, Property, Report};
 
 use crate::text::{fenced, markdown as escape};
-use crate::{picture, words};
+use crate::{cluster_state, words};
 
 /// Size limit of a summary. GitHub shows step summaries up to 1 MiB, and people still read 64 kB.
 pub const SUMMARY_BYTES_MAX: usize = 64_000;
@@ -129,13 +129,13 @@ fn finding(index: usize, finding: &Finding) -> String {
         let _ = write!(
             text,
             "\n{}\n\n| {} |\n|",
-            escape(&picture::caption(drawn)),
-            picture::HEADS.join(" | ")
+            escape(&cluster_state::caption(drawn)),
+            cluster_state::HEADS.join(" | ")
         );
-        text.push_str(&"---|".repeat(picture::HEADS.len()));
+        text.push_str(&"---|".repeat(cluster_state::HEADS.len()));
         text.push('\n');
-        for member in drawn.members.iter().take(picture::MEMBERS_MAX) {
-            let cells = picture::row(member).map(|cell| escape(&cell).to_string());
+        for member in drawn.members.iter().take(cluster_state::MEMBERS_MAX) {
+            let cells = cluster_state::row(member).map(|cell| escape(&cell).to_string());
             let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
     }

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_is_not_cut_within_a_word() {
+    fn note_is_truncated_at_word_boundary() {
         assert!(shortened("duplicates ".repeat(30)).ends_with(" duplicates …"));
         assert_eq!(shortened(format!("short; {}", "long ".repeat(60))), "short …");
     }

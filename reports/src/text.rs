@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_can_drive_a_terminal_or_turn_a_line_around() {
+    fn escapes_terminal_and_bidi_control_characters() {
         assert_eq!(
             visible("a\u{1b}[31mb\u{202e}c\nd\0\u{85}"),
             "a\\u{1b}[31mb\\u{202e}c d\\u{0}\\u{85}"
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn no_line_is_a_command_of_a_service() {
+    fn output_cannot_inject_ci_commands() {
         assert_eq!(printed("a\n \t::error::b\nc::d"), "a\n  : :error::b\nc::d");
         assert_eq!(
             printed("##[x] a ###[x] ##vso[x] ## [x] # [x] ##a"),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn text_cannot_mark_up() {
+    fn escapes_markup() {
         assert_eq!(
             markdown("</td> | **x** `y` [z](http://a) @you\n# t"),
             "&lt;/td&gt; \\| \\*\\*x\\*\\* \\`y\\` \\[z\\](http&#58;//a) &#64;you \\# t"

@@ -62,7 +62,7 @@ pub fn write_annotated(
     for (index, finding) in report.findings.iter().enumerate() {
         if let Some(script) = crate::statements::script(dir, finding) {
             let directory = finding_dir(dir, index + 1);
-            named(&directory, fs::create_dir_all(&directory))?;
+            with_path_context(&directory, fs::create_dir_all(&directory))?;
             put(&directory.join(STATEMENTS_FILE), script.as_bytes())?;
             names.push(format!("findings/{}/{STATEMENTS_FILE}", index + 1));
         }
@@ -167,10 +167,10 @@ fn write_pages(
 
 /// Replaces a file; the error has its name.
 fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    named(path, replace(path, bytes))
+    with_path_context(path, replace(path, bytes))
 }
 
-fn named<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
+fn with_path_context<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
 }
 
@@ -188,14 +188,14 @@ fn finding_dir(dir: &Path, n: usize) -> PathBuf {
 }
 
 fn write_finding(dir: &Path, finding: &Finding, report: &Report) -> io::Result<()> {
-    named(dir, fs::create_dir_all(dir))?;
+    with_path_context(dir, fs::create_dir_all(dir))?;
     put(&dir.join("finding.json"), finding.to_json().as_bytes())?;
-    put(&dir.join("minimal.jsonl"), &minimal(finding)?)?;
+    put(&dir.join("minimal.jsonl"), &minimal_history(finding)?)?;
     let drawing = svg::timeline::standalone(finding, &report.faults, &report.leaders);
     put(&dir.join("timeline.svg"), drawing.as_bytes())?;
     let script = dir.join("repro.sh");
     put(&script, repro(report).as_bytes())?;
-    named(&script, make_executable(&script))
+    with_path_context(&script, make_executable(&script))
 }
 
 /// Removes the directories of findings from number `n` on, except files that are not ours.
@@ -229,7 +229,7 @@ fn repro(report: &Report) -> String {
 }
 
 /// Returns the operations of a finding as a history that can be checked again.
-fn minimal(finding: &Finding) -> io::Result<Vec<u8>> {
+fn minimal_history(finding: &Finding) -> io::Result<Vec<u8>> {
     let mut writer = jsonl::Writer::new(Vec::new())?;
     for event in events_of(&finding.operations) {
         writer.write(&event)?;

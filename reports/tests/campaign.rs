@@ -82,7 +82,7 @@ fn summary(failures: Vec<SeenFailure>) -> CampaignSummary {
 }
 
 #[test]
-fn text_stays_text_in_every_form() {
+fn text_is_escaped_in_every_format() {
     let campaign = summary(vec![failure("linearizable/x", FailureStatus::New, HOSTILE)]);
     let page = page(&campaign);
     assert!(!page.contains("<script") && !page.contains("::error::mine\n"), "{page}");
@@ -145,7 +145,7 @@ fn new_failures_come_first_and_accepted_ones_are_skipped() {
 }
 
 #[test]
-fn names_of_tests_are_free_of_seeds_and_reasons_are_content() {
+fn junit_names_omit_seeds_and_reasons_are_in_body() {
     let campaign = summary(vec![failure("linearizable/a", FailureStatus::New, "a stale read")]);
     let xml = junit(&campaign).expect("it is written");
     let test = xml.split("<testcase ").nth(1).expect("a test");
@@ -185,7 +185,7 @@ fn each_case_has_a_verdict_and_links_to_its_failing_run() {
 
 /// If two cases have the same failure, each shows its own run.
 #[test]
-fn the_message_of_a_test_is_about_its_own_case() {
+fn junit_message_describes_its_own_case() {
     let mut campaign = summary(vec![failure("linearizable/a", FailureStatus::New, "k1 of register")]);
     let mut append = campaign.cases[0].clone();
     append.name = "etcd.append".to_owned();
@@ -204,7 +204,7 @@ fn the_message_of_a_test_is_about_its_own_case() {
 }
 
 #[test]
-fn a_great_many_failures_stay_within_the_limits_of_ci_services() {
+fn many_failures_stay_within_ci_limits() {
     let long = "x".repeat(5_000);
     let many = (0..500).map(|number| failure(&format!("linearizable/{number}"), FailureStatus::New, &long));
     let campaign = summary(many.collect());

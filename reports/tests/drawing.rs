@@ -190,7 +190,7 @@ fn the_order_is_numbered_and_each_state_is_shown() {
 }
 
 #[test]
-fn what_is_indeterminate_is_dashed_and_open_and_what_failed_is_gray() {
+fn indeterminate_bars_are_dashed_and_failed_bars_are_gray() {
     let elements = check(&timeline_svg(&support::lost_write(), &[]));
     let open = of_class(&elements, "bar info open");
     assert_eq!(open.len(), 1);
@@ -203,7 +203,7 @@ fn what_is_indeterminate_is_dashed_and_open_and_what_failed_is_gray() {
 }
 
 #[test]
-fn a_fault_is_drawn_if_it_was_active_meanwhile() {
+fn fault_is_drawn_if_it_overlaps_finding() {
     let (report, _) = support::failing();
     let text = timeline_svg(&report.findings[0], &report.faults);
     assert_eq!(of_class(&elements(&text), "band partition").len(), 1);
@@ -251,7 +251,7 @@ fn labels_do_not_overlap() {
 }
 
 #[test]
-fn odd_findings_are_drawn_all_the_same() {
+fn draws_degenerate_findings() {
     let at = 7 * MS;
     let mut backwards = support::drawn(1, 1, "read k2 → 1", 0, at, Some(0));
     backwards.ending = Ending::Ok;
@@ -289,7 +289,7 @@ fn odd_findings_are_drawn_all_the_same() {
 }
 
 #[test]
-fn the_pictures_of_a_page_are_well_formed_and_stay_within() {
+fn page_svgs_are_well_formed_and_within_bounds() {
     for (report, events) in [
         support::failing(),
         support::passing(),

@@ -31,7 +31,7 @@ fn files(dir: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn what_is_named_is_written_and_nothing_else() {
+fn writes_exactly_the_listed_files() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
     let names = write(dir.path(), &report, &events).expect("writes");
@@ -80,7 +80,7 @@ fn as_drawn(operation: &DrawnOperation) -> (Ending, u64, Option<u64>, String) {
 }
 
 #[test]
-fn the_smallest_history_has_the_operations_of_the_finding() {
+fn minimal_history_has_operations_of_finding() {
     let (mut report, events) = support::failing();
     let mut cut_short = support::lost_write();
     // When a finding is minimized, an operation may lose its completion while its client continues.
@@ -114,7 +114,7 @@ fn save_history(dir: &Path, events: &[Event]) {
 }
 
 #[test]
-fn a_report_made_again_is_the_same() {
+fn rebuilt_report_is_identical() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
     save_history(dir.path(), &events);
@@ -137,7 +137,7 @@ fn a_report_made_again_is_the_same() {
 }
 
 /// Returns a trace of two steps with hostile text.
-fn way() -> Sequence {
+fn hostile_trace() -> Sequence {
     let [n1, n2] = [1, 2].map(NodeId);
     let step = |to, is_crash, text: &str| SequenceStep {
         from: n1,
@@ -158,12 +158,12 @@ fn way() -> Sequence {
 /// The model explorer has no clients and no history; the trace to its finding is stored with the finding and drawn
 /// again.
 #[test]
-fn the_way_to_a_finding_is_drawn_and_goes_with_it() {
+fn trace_diagram_is_written_and_removed_with_its_finding() {
     let (mut report, _) = support::failing();
     report.run.clients = 0;
     report.findings = vec![support::violated_invariant(), support::violated_invariant()];
     let dir = tempfile::tempdir().expect("a directory");
-    let names = write_with(dir.path(), &report, &[], &[Some(way())]).expect("writes");
+    let names = write_with(dir.path(), &report, &[], &[Some(hostile_trace())]).expect("writes");
     assert_eq!(names.iter().cloned().collect::<BTreeSet<_>>(), files(dir.path()));
     assert!(names.contains(&"findings/1/sequence.svg".to_owned()));
     assert!(!names.contains(&"findings/2/sequence.svg".to_owned()));
@@ -180,7 +180,7 @@ fn the_way_to_a_finding_is_drawn_and_goes_with_it() {
 }
 
 #[test]
-fn what_cannot_be_made_again_is_named() {
+fn rebuild_error_names_its_cause() {
     let dir = tempfile::tempdir().expect("a directory");
     let error = rebuild(dir.path()).expect_err("nothing is there").to_string();
     assert!(
@@ -202,7 +202,7 @@ fn what_cannot_be_made_again_is_named() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_an_error() {
+fn unwritable_directory_is_an_error() {
     let (report, events) = support::failing();
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("findings"), "in the way").expect("writes");

@@ -20,7 +20,7 @@ fn page(runs: &Path) -> String {
 }
 
 #[test]
-fn the_list_follows_the_directories() {
+fn index_tracks_run_directories() {
     let runs = tempfile::tempdir().expect("a directory");
     let runs = runs.path();
     let old = "run/2026-01-01T00-00-00Z-9";
@@ -94,7 +94,7 @@ fn a_row_has_the_name_the_seed_and_the_faults_but_no_absolute_path() {
 }
 
 #[test]
-fn another_page_is_never_overwritten() {
+fn index_never_overwrites_foreign_page() {
     let runs = tempfile::tempdir().expect("a directory");
     let page = runs.path().join("index.html");
     fs::write(&page, "my home page").expect("writes");
@@ -104,7 +104,7 @@ fn another_page_is_never_overwritten() {
 }
 
 #[test]
-fn names_and_headlines_stay_text() {
+fn names_and_headlines_are_escaped() {
     let runs = tempfile::tempdir().expect("a directory");
     let (mut report, _) = support::failing();
     report.verdict.headline = "<img src=x>\u{1b}".to_owned();

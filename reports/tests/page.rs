@@ -27,7 +27,7 @@ fn runs() -> Vec<(&'static str, (Report, Vec<Event>))> {
 }
 
 #[test]
-fn a_page_needs_nothing_from_outside() {
+fn page_is_self_contained() {
     for (name, (report, events)) in runs() {
         let page = html(&report, &events);
         for outside in ["src=\"", "<link", "@import", "<img", "<iframe", "url(http"] {
@@ -50,7 +50,7 @@ fn a_page_needs_nothing_from_outside() {
 }
 
 #[test]
-fn hostile_text_stays_text() {
+fn hostile_text_is_escaped() {
     let (report, events) = support::hostile();
     let page = html(&report, &events);
     // The script, and two blocks of data.
@@ -77,7 +77,7 @@ fn timeline(page: &str) -> Json {
 }
 
 #[test]
-fn a_failing_page_says_what_when_and_under_which_fault() {
+fn failing_page_shows_violation_time_and_fault() {
     let (report, events) = support::failing();
     let page = html(&report, &events).replace("&#x2f;", "/");
     for said in [
@@ -95,7 +95,7 @@ fn a_failing_page_says_what_when_and_under_which_fault() {
 }
 
 #[test]
-fn of_many_faults_the_head_names_those_that_came_before_the_violation() {
+fn header_lists_faults_that_precede_violation() {
     let (mut report, events) = support::crowded();
     report.findings[0].time_ns = 17_503_000_000;
     let page = html(&report, &events);
@@ -122,7 +122,7 @@ fn the_first_of_three_findings_is_open_and_the_others_are_folded() {
 }
 
 #[test]
-fn the_color_of_the_banner_is_that_of_the_outcome() {
+fn banner_color_matches_outcome() {
     for (outcome, banner) in [
         (RunOutcome::Pass, "banner pass"),
         (RunOutcome::Violation, "banner violation"),
@@ -178,7 +178,7 @@ fn the_first_command_is_the_one_that_started_the_run() {
 }
 
 #[test]
-fn a_lie_is_no_defect_and_a_measurement_has_no_verdict() {
+fn lie_flag_is_not_shown_as_defect_and_measurement_has_no_verdict() {
     let (mut report, events) = support::passing();
     report.run.defect = Some("lost-write".to_owned());
     report.commands = vec!["tribunal run --lie lost-write".to_owned()];
@@ -202,7 +202,7 @@ fn many_findings_and_long_texts_keep_the_page_bounded() {
 
 /// A history from elsewhere may have any times, even wrong ones.
 #[test]
-fn times_at_the_end_of_time_do_not_stop_a_page() {
+fn page_renders_maximum_timestamps() {
     let (mut report, events) = support::failing();
     report.run.duration_ns = u64::MAX;
     report.faults[0].stop_ns = Some(0);
@@ -218,7 +218,7 @@ fn times_at_the_end_of_time_do_not_stop_a_page() {
 }
 
 #[test]
-fn a_history_that_contradicts_itself_is_said_to() {
+fn page_reports_malformed_history() {
     let (report, mut events) = support::failing();
     let last = events.len() - 1;
     match &mut events[last] {
@@ -229,7 +229,7 @@ fn a_history_that_contradicts_itself_is_said_to() {
 }
 
 #[test]
-fn the_same_run_has_the_same_page() {
+fn page_is_deterministic() {
     let (report, events) = support::failing();
     assert_eq!(html(&report, &events), html(&report, &events));
 }
@@ -257,7 +257,7 @@ fn a_violated_invariant_shows_the_cluster_state() {
 
 /// Operations that were sent again to a fresh cluster have an order, but no times in the run.
 #[test]
-fn a_finding_that_was_narrowed_down_later_stands_where_it_was_seen() {
+fn narrowed_finding_keeps_its_detection_time() {
     let (mut report, events) = support::failing();
     let mut finding = support::lost_write();
     finding.time_ns = 20_000_000_000;
@@ -284,7 +284,7 @@ fn a_finding_that_was_narrowed_down_later_stands_where_it_was_seen() {
 }
 
 #[test]
-fn a_planted_bug_that_did_not_show_is_no_green_pass() {
+fn undetected_planted_bug_is_not_shown_as_pass() {
     let (mut report, events) = support::passing();
     report.run.defect = Some("reused-revision".to_owned());
     let page = html(&report, &events);
@@ -294,7 +294,7 @@ fn a_planted_bug_that_did_not_show_is_no_green_pass() {
 }
 
 #[test]
-fn members_that_differ_are_seen_when_they_are_compared() {
+fn replica_divergence_is_shown_at_comparison_time() {
     let (mut report, events) = support::failing();
     let mut finding = support::violated_invariant();
     assert!(!html(&report_of(&report, &finding), &events).contains("when the replicas were compared"));

@@ -15,13 +15,13 @@ use tribunal_history::{
 
 const SCHEMA: &str = include_str!("../../docs/reference/formats/report.schema.json");
 
-struct Walk {
+struct SchemaValidator {
     schema: Json,
     /// Definitions of the schema that a value was compared with.
     seen: BTreeSet<String>,
 }
 
-impl Walk {
+impl SchemaValidator {
     fn new() -> Self {
         Self {
             schema: serde_json::from_str(SCHEMA).expect("the schema is JSON"),
@@ -127,7 +127,7 @@ impl Walk {
 }
 
 /// Returns a report that has everything at least once.
-fn full() -> Report {
+fn full_report() -> Report {
     let (mut report, _) = support::failing();
     report.findings.push(support::lost_write());
     report.findings.push(support::violated_invariant());
@@ -142,7 +142,7 @@ fn full() -> Report {
     let pauses = selects.map(|select| Fault::Pause { select });
     report
         .faults
-        .extend(pauses.into_iter().chain(others()).map(|scheduled| {
+        .extend(pauses.into_iter().chain(remaining_faults()).map(|scheduled| {
             let mut fault = fault.clone();
             fault.kind = scheduled.kind();
             fault.fault = scheduled;
@@ -152,7 +152,7 @@ fn full() -> Report {
 }
 
 /// Returns a fault of each shape that the failing report lacks.
-fn others() -> Vec<Fault> {
+fn remaining_faults() -> Vec<Fault> {
     let select = || Select::Spare;
     let link = |effect| Fault::Link {
         select: select(),
@@ -249,9 +249,14 @@ fn others() -> Vec<Fault> {
 }
 
 #[test]
-fn every_report_fits_the_schema_and_the_schema_has_nothing_else() {
-    let mut walk = Walk::new();
-    for report in [full(), support::passing().0, support::empty().0, support::hostile().0] {
+fn reports_match_and_cover_schema() {
+    let mut walk = SchemaValidator::new();
+    for report in [
+        full_report(),
+        support::passing().0,
+        support::empty().0,
+        support::hostile().0,
+    ] {
         walk.report(&report).unwrap_or_else(|error| panic!("{error}"));
     }
     let defined: BTreeSet<String> = walk.schema["$defs"]
@@ -264,16 +269,18 @@ fn every_report_fits_the_schema_and_the_schema_has_nothing_else() {
 }
 
 #[test]
-fn a_report_that_does_not_fit_is_noticed() {
-    let root = Walk::new().schema;
-    let mut missing = full().to_value();
+fn schema_rejects_invalid_report() {
+    let root = SchemaValidator::new().schema;
+    let mut missing = full_report().to_value();
     missing["verdict"].as_object_mut().expect("a map").remove("exit_code");
-    let mut wrong = full().to_value();
+    let mut wrong = full_report().to_value();
     wrong["run"]["nodes"] = "three".into();
-    let mut unknown = full().to_value();
+    let mut unknown = full_report().to_value();
     unknown["properties"][0]["verdict"] = "fine".into();
     for value in [missing, wrong, unknown] {
-        Walk::new().check(&value, &root, "report").expect_err("it does not fit");
+        SchemaValidator::new()
+            .check(&value, &root, "report")
+            .expect_err("it does not fit");
     }
 }
 
@@ -292,8 +299,8 @@ fn names<T: serde::Serialize>(values: impl IntoIterator<Item = T>) -> BTreeSet<S
 }
 
 #[test]
-fn every_name_of_an_enumeration_is_in_the_schema() {
-    let schema = Walk::new().schema;
+fn schema_lists_every_enum_variant() {
+    let schema = SchemaValidator::new().schema;
     let listed = |way: &[&str]| -> BTreeSet<String> {
         let mut at = &schema["$defs"];
         for part in way {

@@ -30,7 +30,7 @@ fn last_lines_of_a_passing_run() {
 }
 
 #[test]
-fn an_interrupted_run_says_only_that() {
+fn interrupted_run_reports_only_interruption() {
     let (mut report, _) = support::passing();
     report.verdict.outcome = RunOutcome::Interrupted;
     report.verdict.headline = "no violation was found so far".to_owned();
@@ -142,7 +142,7 @@ fn junit_is_never_green_without_a_pass() {
 }
 
 #[test]
-fn junit_tells_kinds_of_trouble_apart() {
+fn junit_distinguishes_failure_kinds() {
     let (mut report, _) = support::passing();
     report.properties.truncate(1);
     let property = report.properties[0].clone();
@@ -186,7 +186,7 @@ fn junit_tells_kinds_of_trouble_apart() {
 
 /// Even with many findings and very long texts.
 #[test]
-fn a_summary_stays_small_and_says_what_it_left_out() {
+fn summary_is_bounded_and_notes_omissions() {
     let (mut report, _) = support::failing();
     report.findings = vec![report.findings[0].clone(); 60];
     for finding in &mut report.findings {
@@ -203,7 +203,7 @@ fn a_summary_stays_small_and_says_what_it_left_out() {
 }
 
 #[test]
-fn hostile_text_stays_text() {
+fn hostile_text_is_escaped() {
     let (report, _) = support::hostile();
     let summary = summary(&report);
     // Text in a code block needs no escaping.

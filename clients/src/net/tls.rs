@@ -153,7 +153,7 @@ impl Tls {
     pub async fn handshake(&self, host: &str, stream: Stream) -> io::Result<TlsStream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = self.0.connect(name, stream).await;
-        let stream = stream.map_err(|error| explain(error, host))?;
+        let stream = stream.map_err(|error| explain_certificate_error(error, host))?;
 
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         Ok(TlsStream {
@@ -164,7 +164,7 @@ impl Tls {
 }
 
 /// Replaces the error for a rejected certificate with one that has a remedy.
-fn explain(error: io::Error, host: &str) -> io::Error {
+fn explain_certificate_error(error: io::Error, host: &str) -> io::Error {
     let Some(rustls::Error::InvalidCertificate(cause)) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
         return error;
     };

@@ -99,7 +99,7 @@ fn request(kind: &str) -> Body {
 }
 
 #[test]
-fn the_signature_equals_that_of_the_example_in_the_specification() {
+fn signature_matches_specification_example() {
     let credentials = Credentials {
         key: Secret::new("EXAMPLE"),
         secret: Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"),
@@ -118,7 +118,7 @@ fn the_signature_equals_that_of_the_example_in_the_specification() {
 }
 
 #[tokio::test]
-async fn a_write_fails_definitely_only_if_the_server_says_so() {
+async fn write_failure_is_definite_only_if_server_rejects_it() {
     let torn = "HTTP/1.1 200 OK\r\ncontent-le".to_owned();
     for (answer, expected) in [
         (error(412, "PreconditionFailed"), ErrorCode::PRECONDITION_FAILED),
@@ -278,7 +278,7 @@ fn settings_come_from_the_url_the_environment_and_the_profile() {
 }
 
 #[test]
-fn a_mistake_in_the_settings_names_its_remedy() {
+fn settings_error_suggests_fix() {
     for (url, expected) in [
         ("s3://b", "set AWS_ENDPOINT_URL"),
         ("s3://localhost:9000/b", "names the bucket first"),

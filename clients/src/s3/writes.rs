@@ -71,12 +71,12 @@ pub(super) struct OpenUploads {
 }
 
 impl OpenUploads {
-    fn known(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
+    fn lock_uploads(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn unprepared(error: RequestError) -> RequestError {
+fn preparation_error(error: RequestError) -> RequestError {
     RequestError::Unprepared(error.into())
 }
 
@@ -109,7 +109,7 @@ impl Http {
         // Each content has its own source, so that a delayed copy cannot pick up a later one.
         let source = format!("source-{content}");
         let written = self.send(Request::object("PUT", &source).body(content)).await;
-        written.map_err(unprepared)?;
+        written.map_err(preparation_error)?;
 
         let path = encode_path(&format!("/{}/{}{source}", self.bucket.name, self.bucket.prefix));
         let request = Request::object("PUT", name).header("x-amz-copy-source", path);
@@ -131,15 +131,15 @@ impl Http {
     ) -> Result<Response, RequestError> {
         uploads.has_started.store(true, Ordering::SeqCst);
         let started = self.send(Request::object("POST", name).query("uploads", "")).await;
-        let id = xml::text(&started.map_err(unprepared)?.body, "UploadId");
-        let id = id.ok_or_else(|| unprepared(RequestError::Invalid("it has no upload ID")))?;
+        let id = xml::text(&started.map_err(preparation_error)?.body, "UploadId");
+        let id = id.ok_or_else(|| preparation_error(RequestError::Invalid("it has no upload ID")))?;
         let upload = (name.to_owned(), id.clone());
-        uploads.known().insert(upload.clone());
+        uploads.lock_uploads().insert(upload.clone());
 
         let result = self.complete_upload(name, &id, content, condition).await;
         // If the abort fails, the cleanup tries again.
         if result.is_ok() || self.abort_upload(name, &id).await.is_ok() {
-            uploads.known().remove(&upload);
+            uploads.lock_uploads().remove(&upload);
         }
         result
     }
@@ -154,7 +154,7 @@ impl Http {
         let request = Request::object("PUT", name)
             .query("uploadId", id)
             .query("partNumber", "1");
-        let part = self.send(request.body(content)).await.map_err(unprepared)?;
+        let part = self.send(request.body(content)).await.map_err(preparation_error)?;
         let tag = escape(part.header("etag").unwrap_or_default());
 
         let parts = format!(
@@ -179,7 +179,7 @@ impl Http {
         }
 
         // Not every server can list uploads by prefix, so the known ones are aborted in any case.
-        let mut open = std::mem::take(&mut *uploads.known());
+        let mut open = std::mem::take(&mut *uploads.lock_uploads());
         let request = Request::bucket("GET").query("uploads", "");
         if let Ok(page) = self.send(request.query("prefix", &self.bucket.prefix)).await {
             let entries = xml::elements(&page.body, "Upload").unwrap_or_default();

@@ -279,7 +279,11 @@ impl SqlService {
     }
 
     /// Removes `SAVEPOINT` from the features if it could harm the user's cluster. Returns a notice if it did.
-    fn avoid_harm(&self, product: &Product, features: &mut Vec<Feature>) -> Result<Option<String>, ClientError> {
+    fn disable_unsafe_savepoints(
+        &self,
+        product: &Product,
+        features: &mut Vec<Feature>,
+    ) -> Result<Option<String>, ClientError> {
         let mut is_allowed = self.options.owns_servers || !product.diverges_after_savepoints;
         for login in &self.logins {
             is_allowed |= switch(&**login, SAVEPOINTS)?;
@@ -384,7 +388,7 @@ impl SqlService {
             .notices
             .extend(self.logins.iter().flat_map(|login| login.notices()).cloned());
         profile.notices.dedup();
-        let precaution = self.avoid_harm(&product, &mut features)?;
+        let precaution = self.disable_unsafe_savepoints(&product, &mut features)?;
         setup.notes.extend(precaution.clone());
         profile.notices.extend(precaution);
         setup.notes.push(self.tables.describe());

@@ -151,7 +151,7 @@ impl<'a> Row<'a> {
     }
 
     /// Returns the new value of `sk`, if the write moves the row.
-    fn moved(self) -> Option<String> {
+    fn new_secondary_key(self) -> Option<String> {
         Some(format!("{}{}", Range::around(self).prefix, self.position?))
     }
 
@@ -159,14 +159,14 @@ impl<'a> Row<'a> {
         format!(
             "'{}', '{}', {value}",
             self.key,
-            self.moved().as_deref().unwrap_or(self.key)
+            self.new_secondary_key().as_deref().unwrap_or(self.key)
         )
     }
 
     fn assignment(self, change: Change) -> String {
         let table = self.table;
         let position = self
-            .moved()
+            .new_secondary_key()
             .map(|moved| format!(", sk = '{moved}'"))
             .unwrap_or_default();
         match change {

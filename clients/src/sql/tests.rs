@@ -120,18 +120,18 @@ async fn only_listed_errors_of_a_commit_are_definite() {
 }
 
 /// Returns a connection on which the server sends these bytes and then closes it.
-fn replying(bytes: &[u8]) -> Stream {
+fn stream_with_response(bytes: &[u8]) -> Stream {
     Box::new(tokio::io::join(std::io::Cursor::new(bytes.to_vec()), tokio::io::sink()))
 }
 
 #[tokio::test]
 async fn a_commit_that_postgresql_rolled_back_is_an_error() {
-    let mut wire = postgres::wire::PostgresWire::new(replying(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
+    let mut wire = postgres::wire::PostgresWire::new(stream_with_response(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
     assert!(wire.query("COMMIT").await.unwrap_err().is_one_of(&["25P02"]));
 }
 
 #[tokio::test]
-async fn a_damaged_response_never_panics_and_a_truncated_one_is_an_error() {
+async fn corrupt_response_never_panics_and_truncated_response_fails() {
     type Open = fn(Stream) -> Box<dyn Wire>;
     let cases: [(&[u8], Open); 2] = [
         (
@@ -146,18 +146,21 @@ async fn a_damaged_response_never_panics_and_a_truncated_one_is_an_error() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for (response, open) in cases {
         assert_eq!(
-            open(replying(response)).query("").await.unwrap().rows,
+            open(stream_with_response(response)).query("").await.unwrap().rows,
             [["1,2", "NULL"]]
         );
         for length in 0..response.len() {
-            assert!(open(replying(&response[..length])).query("").await.is_err(), "{length}");
+            assert!(
+                open(stream_with_response(&response[..length])).query("").await.is_err(),
+                "{length}"
+            );
         }
         for _ in 0..2_000 {
             let mut damaged = response.to_vec();
             for _ in 0..3 {
                 damaged[rng.random_range(0..response.len())] = rng.random();
             }
-            drop(open(replying(&damaged)).query("").await);
+            drop(open(stream_with_response(&damaged)).query("").await);
         }
     }
 }

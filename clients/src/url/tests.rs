@@ -36,7 +36,7 @@ const FORMS: &str = r"
     s3://key:p@b/dir?secret_key=x&region=r | p | s3://b/dir?region=r";
 
 #[test]
-fn every_form_is_parsed_and_printed_as_url() {
+fn connection_strings_parse_and_print_as_urls() {
     for line in FORMS.lines().skip(1) {
         let [text, password, printed] = line.trim().split(" | ").collect::<Vec<_>>()[..] else {
             panic!("{line}");
@@ -103,7 +103,7 @@ fn random_text(rng: &mut ChaCha8Rng, marker: &str) -> String {
 }
 
 #[test]
-fn random_parts_survive_every_form() {
+fn random_url_parts_round_trip_in_every_syntax() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let quote = |text: &str| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'"));

@@ -214,12 +214,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "a coordinate of NaN")]
-    fn a_coordinate_is_a_number() {
+    fn nan_coordinate_panics() {
         number(f64::NAN);
     }
 
     #[test]
-    fn text_cannot_leave_its_place() {
+    fn svg_text_is_escaped() {
         assert_eq!(
             escape("</text><script>\"'&\u{0}"),
             "&lt;/text&gt;&lt;script&gt;&quot;&#39;&amp;\\u{0}"

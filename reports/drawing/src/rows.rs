@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_takes_the_first_row_with_room() {
+    fn label_takes_first_row_with_room() {
         let mut rows = Rows::default();
         assert_eq!(rows.take(0.0, 100.0), 0);
         assert_eq!(rows.take(50.0, 100.0), 1);

@@ -86,11 +86,16 @@ const GAP_WIDTH: f64 = 78.0;
 impl BrokenAxis {
     /// Creates an axis from `left` to `right` that shows all these intervals; the end of an interval may be unknown.
     pub fn new(intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
-        Self::keeping(0, intervals, left, right)
+        Self::with_unbroken_length(0, intervals, left, right)
     }
 
     /// Like [`BrokenAxis::new`], but an interval of up to `length_ns` has no gap.
-    pub(crate) fn keeping(length_ns: u64, intervals: &[(u64, Option<u64>)], left: f64, right: f64) -> Self {
+    pub(crate) fn with_unbroken_length(
+        length_ns: u64,
+        intervals: &[(u64, Option<u64>)],
+        left: f64,
+        right: f64,
+    ) -> Self {
         assert!(right > left, "an axis from {left} to {right}");
         let mut points = sorted_times(intervals);
         let from = points.first().copied().unwrap_or(0);
@@ -266,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_wait_is_cut_too() {
+    fn long_wait_gets_axis_gap() {
         let axis = BrokenAxis::new(
             &[
                 (0, Some(1_000 * MS)),
@@ -284,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_and_nothing_at_all_have_an_axis() {
+    fn axis_handles_single_instant_and_empty_input() {
         for intervals in [vec![], vec![(7, None)], vec![(7 * MS, Some(7 * MS))]] {
             let axis = BrokenAxis::new(&intervals, 0.0, 100.0);
             for ns in [0, 7, 7 * MS, u64::MAX] {
@@ -294,13 +299,13 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ended_still_has_its_place() {
+    fn axis_includes_unfinished_operations() {
         let axis = BrokenAxis::new(&[(0, None), (3 * MS, None), (4 * MS, None)], 0.0, 100.0);
         assert!(axis.x(0) < axis.x(3 * MS) && axis.x(3 * MS) < axis.x(4 * MS));
     }
 
     #[test]
-    fn steps_are_round() {
+    fn tick_steps_are_round_numbers() {
         assert_eq!([1, 3, 12, 51, 999].map(nice_step), [1, 5, 20, 100, 1_000]);
         assert_eq!(nice_step(u64::MAX), u64::MAX);
     }

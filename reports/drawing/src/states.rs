@@ -132,7 +132,7 @@ mod tests {
     use crate::timeline::{LEFT, OPEN_END, WIDE};
 
     #[test]
-    fn states_are_moved_apart_and_stay_within() {
+    fn state_labels_are_spread_within_bounds() {
         let mut chips: Vec<StateChip> = [LEFT, 1_100.0, 1_100.0, 1_150.0]
             .into_iter()
             .map(|x| StateChip::new(Some(1), &Value::Int(17), x))

@@ -126,7 +126,7 @@ struct BarLabel {
 
 /// Arranges the texts of a lane in rows, from the bar outwards. A text starts where its bar starts, or further left if
 /// it would not fit into the drawing.
-fn in_rows(mut notes: Vec<BarLabel>, end: f64) -> Vec<BarLabel> {
+fn arrange_in_rows(mut notes: Vec<BarLabel>, end: f64) -> Vec<BarLabel> {
     for note in &mut notes {
         note.x = note.x.min(end - note.width).max(8.0);
     }
@@ -159,7 +159,7 @@ fn draw(
     // An operation at fault is never shortened, since its waiting is often the story.
     let guilty = finding.culprits().into_iter().filter_map(|index| intervals.get(index));
     let guilty_ns = guilty.filter_map(|(from, to)| Some((*to)? - from)).max().unwrap_or(0);
-    let axis = BrokenAxis::keeping(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
+    let axis = BrokenAxis::with_unbroken_length(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
     let mut drawing = Drawing {
         canvas: Canvas::new(name, width),
         layout,
@@ -169,7 +169,7 @@ fn draw(
         centers: vec![None; finding.operations.len()],
     };
     let lanes = lanes(shown);
-    let arrange = |drawing: &Drawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.texts(lane)));
+    let arrange = |drawing: &Drawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.lane_labels(lane)));
     let mut texts = arrange(&drawing);
     if texts
         .iter()
@@ -307,7 +307,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Arranges the labels and reasons of a lane.
-    fn texts(&self, lane: &Lane<'_>) -> LaneLabels {
+    fn lane_labels(&self, lane: &Lane<'_>) -> LaneLabels {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
@@ -319,7 +319,7 @@ impl<'a> Drawing<'a> {
                 text,
                 then,
             };
-            let text = clean(&operation.label, LABEL_CHARS_MAX.min(self.layout.chars(13.0, true)));
+            let text = sanitize(&operation.label, LABEL_CHARS_MAX.min(self.layout.chars(13.0, true)));
             let width = text_width(&text, 13.0, true);
             let then = meta(operation);
             match width + 8.0 + text_width(&then, 11.0, false) {
@@ -327,7 +327,7 @@ impl<'a> Drawing<'a> {
                 _ => labels.push(note(text, width, String::new())),
             }
             if let Some(reason) = self.reason(*index) {
-                let lines = words::wrapped(&clean(reason, REASON_CHARS_MAX), self.layout.chars(12.5, false));
+                let lines = words::wrapped(&sanitize(reason, REASON_CHARS_MAX), self.layout.chars(12.5, false));
                 let widths = lines.iter().map(|line| text_width(line, 12.5, false));
                 let width = widths.fold(0.0, f64::max);
                 reasons.extend(lines.into_iter().map(|line| note(line, width, String::new())));
@@ -335,8 +335,8 @@ impl<'a> Drawing<'a> {
         }
         LaneLabels {
             name_row: self.layout.name_row,
-            labels: in_rows(labels, self.layout.end),
-            reasons: in_rows(reasons, self.layout.end),
+            labels: arrange_in_rows(labels, self.layout.end),
+            reasons: arrange_in_rows(reasons, self.layout.end),
         }
     }
 
@@ -629,7 +629,7 @@ impl<'a> Drawing<'a> {
 }
 
 /// Shortens a text, and makes hidden characters visible.
-fn clean(text: &str, chars_max: usize) -> String {
+fn sanitize(text: &str, chars_max: usize) -> String {
     words::clip(&words::visible(text), chars_max)
 }
 

@@ -222,13 +222,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_long_texts_both_ends_are_kept() {
+    fn shortening_keeps_both_ends_of_text() {
         assert_eq!(ends("abcdefghij", 10), "abcdefghij");
         assert_eq!(ends("abcdefghijk", 10), "abc…fghijk");
     }
 
     #[test]
-    fn lengths_of_time_read_well() {
+    fn formats_durations() {
         let said = [
             0,
             950,
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_their_thousands_apart() {
+    fn numbers_have_thousands_separators() {
         assert_eq!(
             [0, 999, 1_000, 1_234_567].map(grouped),
             ["0", "999", "1,000", "1,234,567"]
@@ -275,13 +275,13 @@ mod tests {
     }
 
     #[test]
-    fn a_text_breaks_between_words() {
+    fn text_wraps_between_words() {
         assert_eq!(wrapped("n1 receives the entries", 12), ["n1 receives", "the entries"]);
         assert_eq!(wrapped("", 10), [""]);
     }
 
     #[test]
-    fn clipping_counts_characters_and_says_so() {
+    fn clipping_counts_characters_and_adds_ellipsis() {
         assert_eq!(clip("äöü", 3), "äöü");
         assert_eq!(clip("äöü!", 3), "äö…");
     }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, SeenFailure};
 
-use super::{describe_occurrences, logged};
+use super::{describe_occurrences, sanitize_log_line};
 use crate::words;
 
 /// Maximum number of errors, and of warnings, that GitHub shows for a step.
@@ -26,8 +26,8 @@ pub fn annotations(summary: &CampaignSummary) -> String {
     for (level, title, failures) in [("error", "New failure", &new), ("warning", "Known failure", &known)] {
         for failure in failures.iter().take(ANNOTATIONS_MAX) {
             let message = [
-                logged(&failure.sentence),
-                logged(&describe_occurrences(failure, summary)),
+                sanitize_log_line(&failure.sentence),
+                sanitize_log_line(&describe_occurrences(failure, summary)),
             ]
             .join("\n");
             command(&mut text, level, &format!("{title}: {}", failure.id), &message);
@@ -38,7 +38,7 @@ pub fn annotations(summary: &CampaignSummary) -> String {
             &mut text,
             "error",
             &format!("Campaign {}", summary.name),
-            &logged(&summary.headline),
+            &sanitize_log_line(&summary.headline),
         );
     }
     text
@@ -49,6 +49,6 @@ fn command(text: &mut String, level: &str, title: &str, message: &str) {
         let text = words::clip(text, TEXT_CHARS_MAX);
         text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
     };
-    let title = clean(&logged(title)).replace(':', "%3A").replace(',', "%2C");
+    let title = clean(&sanitize_log_line(title)).replace(':', "%3A").replace(',', "%2C");
     let _ = writeln!(text, "::{level} title={title}::{}", clean(message));
 }

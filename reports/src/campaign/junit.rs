@@ -52,7 +52,7 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
         if !tests.iter().any(|(name, _)| *name == failure.property) {
             tests.push((
                 &failure.property,
-                failed(summary, case, NonSuccessKind::Error, &[failure]),
+                failure_status(summary, case, NonSuccessKind::Error, &[failure]),
             ));
         }
     }
@@ -83,7 +83,7 @@ fn status(
             _ if property.class == PropertyClass::Harness => NonSuccessKind::Error,
             _ => NonSuccessKind::Failure,
         };
-        return failed(summary, case, kind, &counting);
+        return failure_status(summary, case, kind, &counting);
     }
     if let Some(failure) = failures.first() {
         let of_type = match failure.status {
@@ -104,7 +104,7 @@ fn status(
 }
 
 /// Returns the status of a failed test, with the commands that repeat it.
-fn failed(
+fn failure_status(
     summary: &CampaignSummary,
     case: &CaseSummary,
     kind: NonSuccessKind,

@@ -6,7 +6,7 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
-use super::{Notes, STATUSES, describe_occurrences, extent, heading, of_status};
+use super::{Notes, STATUSES, describe_occurrences, describe_seeds, heading, of_status};
 use crate::summary::{join, more_rows};
 use crate::text::markdown as escape;
 use crate::words;
@@ -33,7 +33,7 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
         words::run_outcome(summary.outcome),
         escape(&summary.headline),
         escape(&summary.name),
-        extent(summary),
+        describe_seeds(summary),
         match &summary.baseline {
             Some(baseline) => format!(" · compared with the campaign of {}", escape(baseline)),
             None => String::new(),
@@ -92,7 +92,7 @@ fn cases(cases: &[CaseSummary]) -> String {
             runs(case),
             words::grouped(case.failing),
             words::grouped(case.ok),
-            escape(&not_holding(&case.properties))
+            escape(&properties_not_holding(&case.properties))
         );
     }
     more_rows(&mut text, cases.len(), ROWS_MAX);
@@ -109,7 +109,7 @@ pub(super) fn runs(case: &CaseSummary) -> String {
 }
 
 /// Returns the properties of a case that do not hold.
-pub(super) fn not_holding(properties: &[Property]) -> String {
+pub(super) fn properties_not_holding(properties: &[Property]) -> String {
     let wrong = properties
         .iter()
         .filter(|property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous));

@@ -120,7 +120,7 @@ fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> Str
 }
 
 /// Returns the block of seeds, and the shard if there are several.
-fn extent(summary: &CampaignSummary) -> String {
+fn describe_seeds(summary: &CampaignSummary) -> String {
     let part = match summary.shard.of {
         1 => String::new(),
         of => format!(", shard {}/{of}", summary.shard.number),
@@ -129,6 +129,6 @@ fn extent(summary: &CampaignSummary) -> String {
 }
 
 /// Returns one line for a job's output, without commands to the terminal or the CI service.
-fn logged(text: &str) -> String {
+fn sanitize_log_line(text: &str) -> String {
     printed(&visible(text))
 }

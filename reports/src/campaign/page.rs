@@ -9,7 +9,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::markdown::runs;
-use super::{Notes, STATUSES, describe_occurrences, extent, heading, of_status};
+use super::{Notes, STATUSES, describe_occurrences, describe_seeds, heading, of_status};
 use crate::html::{STYLE, render, tone};
 use crate::index::url_path;
 use crate::words::{self, visible};
@@ -29,8 +29,11 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bo
     let groups = STATUSES.into_iter().filter_map(|status| group(status, summary, notes));
     let facts = [
         match notes.is_search {
-            true => ("Search", Some(extent(summary).replace("seed block", "seed"))),
-            false => ("Campaign", Some(format!("{} · {}", summary.name, extent(summary)))),
+            true => ("Search", Some(describe_seeds(summary).replace("seed block", "seed"))),
+            false => (
+                "Campaign",
+                Some(format!("{} · {}", summary.name, describe_seeds(summary))),
+            ),
         },
         (
             "Settings",
@@ -139,7 +142,7 @@ fn case(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> Templat
         failing => words::grouped(case.failing),
         ok => words::grouped(case.ok),
         took => if case.runs == 0 { "–".to_owned() } else { words::duration(case.took_ms.saturating_mul(1_000_000)) },
-        not_holding => visible(&super::markdown::not_holding(&case.properties)),
+        not_holding => visible(&super::markdown::properties_not_holding(&case.properties)),
         link => examples.find_map(|run| link(run).filter(|_| run.case == case.name)),
     }
 }

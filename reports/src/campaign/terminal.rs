@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
-use super::{Notes, STATUSES, describe_occurrences, heading, logged, of_status};
+use super::{Notes, STATUSES, describe_occurrences, heading, of_status, sanitize_log_line};
 use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
@@ -20,31 +20,31 @@ pub fn last_lines(summary: &CampaignSummary, dir: &str) -> String {
 pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes) -> String {
     let mut text = String::new();
     for (heading, lines) in &notes.sections {
-        let _ = writeln!(text, "{}:", logged(heading));
+        let _ = writeln!(text, "{}:", sanitize_log_line(heading));
         for line in lines {
-            let _ = writeln!(text, "  {}", logged(line));
+            let _ = writeln!(text, "  {}", sanitize_log_line(line));
         }
     }
     for status in STATUSES {
         let failures = of_status(summary, status);
         for failure in failures.iter().take(FAILURES_MAX) {
-            let _ = writeln!(text, "{}: {}", heading(status), logged(&failure.id));
-            let _ = writeln!(text, "  {}", logged(&describe_occurrences(failure, summary)));
+            let _ = writeln!(text, "{}: {}", heading(status), sanitize_log_line(&failure.id));
+            let _ = writeln!(text, "  {}", sanitize_log_line(&describe_occurrences(failure, summary)));
             if status == FailureStatus::Gone {
                 continue;
             }
-            let _ = writeln!(text, "  {}", logged(&failure.sentence));
+            let _ = writeln!(text, "  {}", sanitize_log_line(&failure.sentence));
             for note in notes.of_failure(&failure.id) {
-                let _ = writeln!(text, "  {}", logged(note));
+                let _ = writeln!(text, "  {}", sanitize_log_line(note));
             }
             if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
-                let _ = writeln!(text, "  repeat: {}", logged(&example.command));
+                let _ = writeln!(text, "  repeat: {}", sanitize_log_line(&example.command));
                 if let Some(run) = example.dir.as_ref().filter(|_| notes.is_search) {
                     let _ = writeln!(
                         text,
                         "  directory: {}/{}",
-                        logged(dir.trim_end_matches('/')),
-                        logged(run)
+                        sanitize_log_line(dir.trim_end_matches('/')),
+                        sanitize_log_line(run)
                     );
                 }
             }
@@ -55,9 +55,18 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
         }
     }
     for problem in &summary.problems {
-        let _ = writeln!(text, "problem: {}", logged(problem));
+        let _ = writeln!(text, "problem: {}", sanitize_log_line(problem));
     }
-    let _ = writeln!(text, "report: {}/index.html", logged(dir.trim_end_matches('/')));
-    let _ = writeln!(text, "{}  {}", run_outcome(summary.outcome), logged(&summary.headline));
+    let _ = writeln!(
+        text,
+        "report: {}/index.html",
+        sanitize_log_line(dir.trim_end_matches('/'))
+    );
+    let _ = writeln!(
+        text,
+        "{}  {}",
+        run_outcome(summary.outcome),
+        sanitize_log_line(&summary.headline)
+    );
     text
 }

@@ -37,7 +37,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
         .iter()
         .find_map(|operation| lock_of(operation, events));
     let lock = lock.filter(|_| finding.property == "lock")?;
-    let mut holds = holds(lock, finding, events);
+    let mut holds = lock_grants(lock, finding, events);
     let involved = || holds.iter().filter(|hold| hold.is_involved);
     let first_ns = involved().map(|hold| hold.requested_ns).min();
     let period = first_ns.zip(involved().map(LockGrant::end_ns).max());
@@ -130,7 +130,7 @@ fn lock_of<'a>(operation: &'a DrawnOperation, events: &'a [Event]) -> Option<&'a
 }
 
 /// Returns every grant of a lock.
-fn holds(lock: &str, finding: &Finding, events: &[Event]) -> Vec<LockGrant> {
+fn lock_grants(lock: &str, finding: &Finding, events: &[Event]) -> Vec<LockGrant> {
     let is_involved = |invoked: Seq| finding.operations.iter().any(|operation| operation.invoked == invoked);
     let mut holds: Vec<LockGrant> = Vec::new();
     let mut by_key: BTreeMap<&str, usize> = BTreeMap::new();

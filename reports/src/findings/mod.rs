@@ -20,7 +20,7 @@ use minijinja::{Value as TemplateValue, context};
 use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
 use crate::svg::{messages, sequence, timeline};
-use crate::{picture, words};
+use crate::{cluster_state, words};
 
 mod chart;
 mod cycle;
@@ -154,15 +154,15 @@ fn range_ns(finding: &Finding) -> (u64, u64) {
 }
 
 fn table(state: &Picture) -> TemplateValue {
-    let rows = state.members.iter().take(picture::MEMBERS_MAX).map(|member| {
+    let rows = state.members.iter().take(cluster_state::MEMBERS_MAX).map(|member| {
         context! {
-            cells => picture::row(member).map(|cell| clean(&cell)),
-            tone => picture::tone(member.holds),
+            cells => cluster_state::row(member).map(|cell| clean(&cell)),
+            tone => cluster_state::tone(member.holds),
         }
     });
     context! {
-        caption => clean(&picture::caption(state)),
-        heads => picture::HEADS.to_vec(),
+        caption => clean(&cluster_state::caption(state)),
+        heads => cluster_state::HEADS.to_vec(),
         has_entry => state.entry.is_some(),
         rows => TemplateValue::from_iter(rows),
     }

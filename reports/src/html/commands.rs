@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_of_a_page_call_the_tool_as_it_was_called() {
+    fn page_commands_use_original_program_name() {
         let called = |command| program(command);
         assert_eq!(called("cargo run --release -- run --seed 1"), "cargo run --release --");
         assert_eq!(called("/opt/tribunal run --seed 1"), "/opt/tribunal");

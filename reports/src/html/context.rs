@@ -148,7 +148,7 @@ impl<'a> RunData<'a> {
         FindingContext {
             rendered,
             time_ns: finding.time_ns,
-            range_ns: around(moments_ns.iter().copied()),
+            range_ns: padded_range(moments_ns.iter().copied()),
             operations: found.iter().map(|(index, _)| *index).collect(),
             guilty: found
                 .iter()
@@ -183,7 +183,7 @@ impl<'a> RunData<'a> {
             finding.lines = self.logs.notable(&finding.moments_ns, &(start_ns..=end_ns));
             finding.lines.truncate(LINES_MARKED_MAX);
             let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);
-            finding.range_ns = around(finding.moments_ns.iter().copied().chain(top));
+            finding.range_ns = padded_range(finding.moments_ns.iter().copied().chain(top));
         }
     }
 }
@@ -194,7 +194,7 @@ fn origin(dir: &Path) -> Option<String> {
 }
 
 /// Returns a range with a margin around these times.
-fn around(times_ns: impl Iterator<Item = u64> + Clone) -> (u64, u64) {
+fn padded_range(times_ns: impl Iterator<Item = u64> + Clone) -> (u64, u64) {
     let first = times_ns.clone().min().unwrap_or(0);
     let last = times_ns.max().unwrap_or(0);
     let margin = ((last - first) / 5).max(MARGIN_NS);

@@ -89,7 +89,7 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
         return None;
     }
     let clock = Clock::of(run);
-    let shown = shown(run);
+    let shown = visible_operations(run);
     let annotations = annotations(run, annotate);
     let accesses: Vec<_> = shown
         .iter()
@@ -128,10 +128,10 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
                 Ending::Fail => 1,
                 Ending::Info => 2,
             },
-            clean(&label, LABEL_CHARS_MAX),
+            sanitize(&label, LABEL_CHARS_MAX),
             one.cause
                 .as_ref()
-                .map_or_else(String::new, |cause| clean(&cause.text, DETAIL_CHARS_MAX)),
+                .map_or_else(String::new, |cause| sanitize(&cause.text, DETAIL_CHARS_MAX)),
             ranges.into_iter().collect(),
         )
     });
@@ -145,7 +145,7 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
     lanes["findings"] = findings.collect();
     let data = Data {
         lanes,
-        keys: keys.iter().map(|key| clean(key, LABEL_CHARS_MAX)).collect(),
+        keys: keys.iter().map(|key| sanitize(key, LABEL_CHARS_MAX)).collect(),
         operations: rows,
         lines,
     };
@@ -190,7 +190,7 @@ impl Clock {
 }
 
 /// Returns the indexes of the operations on the page, in order.
-fn shown(run: &RunData<'_>) -> Vec<usize> {
+fn visible_operations(run: &RunData<'_>) -> Vec<usize> {
     let all = run.operations.len();
     let middle = run.findings.first().and_then(|finding| finding.operations.first());
     let first = middle
@@ -260,10 +260,10 @@ fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clo
     };
     let labels = context.labels.iter();
     let labels =
-        labels.filter_map(|(index, label)| Some((shown.binary_search(index).ok()?, clean(label, LABEL_CHARS_MAX))));
+        labels.filter_map(|(index, label)| Some((shown.binary_search(index).ok()?, sanitize(label, LABEL_CHARS_MAX))));
     let own_keys = context.rendered.keys.iter();
     json!({
-        "summary": clean(&context.rendered.title, LABEL_CHARS_MAX),
+        "summary": sanitize(&context.rendered.title, LABEL_CHARS_MAX),
         "at": clock.micros(context.time_ns),
         "from": clock.micros(context.range_ns.0),
         "to": clock.micros(context.range_ns.1),
@@ -286,7 +286,7 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
             "group": fault.kind.group(),
             "nodes": fault.nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
             "effective": fault.effective,
-            "detail": clean(&fault.detail, DETAIL_CHARS_MAX),
+            "detail": sanitize(&fault.detail, DETAIL_CHARS_MAX),
         })
     });
     // For a system without terms, the history numbers the leaders instead.
@@ -312,7 +312,7 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
                     NodeState::Killed => "killed",
                     NodeState::Exited => "exited",
                 };
-                let detail = clean(&change.detail, DETAIL_CHARS_MAX);
+                let detail = sanitize(&change.detail, DETAIL_CHARS_MAX);
                 let state = json!({ "from": clock.micros(change.time_ns), "state": state, "detail": detail });
                 states.extend((states.len() < SPANS_MAX).then_some(state));
             }
@@ -349,7 +349,7 @@ fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>
         let omitted = line
             .number
             .saturating_sub(expected.insert(line.node, line.number + 1).unwrap_or(0));
-        let text = clean(&readable.text, DETAIL_CHARS_MAX);
+        let text = sanitize(&readable.text, DETAIL_CHARS_MAX);
         let raw = words::visible(&line.text);
         let raw = (raw != text).then_some(raw);
         (
@@ -387,7 +387,7 @@ fn details(run: &RunData<'_>, shown: &[usize], annotations: &[Annotation]) -> Ve
             text
         };
         let states = annotations[*index].states.as_ref();
-        let state = |index: usize| states.map(|states| clean(&states[index], DETAIL_CHARS_MAX));
+        let state = |index: usize| states.map(|states| sanitize(&states[index], DETAIL_CHARS_MAX));
         let properties = [
             ("State before", state(0)),
             ("State after", state(1)),
@@ -403,7 +403,7 @@ fn details(run: &RunData<'_>, shown: &[usize], annotations: &[Annotation]) -> Ve
     details.collect()
 }
 
-fn clean(text: &str, chars_max: usize) -> String {
+fn sanitize(text: &str, chars_max: usize) -> String {
     words::visible(&words::clip(text, chars_max))
 }
 

@@ -49,7 +49,7 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
             &clean(&report.verdict.headline),
             if report.verdict.outcome == RunOutcome::Pass { 600 } else { 160 },
         ),
-        facts => facts(run),
+        facts => banner_facts(run),
         sensitivity => sensitivity(report),
         is_in_campaign => run.is_in_campaign,
         doubts_heading => match report.verdict.outcome {
@@ -59,7 +59,7 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
         },
         doubts => TemplateValue::from_iter(doubts.map(property)),
         findings => TemplateValue::from_iter(findings.map(|(index, one)| finding(run, index + 1, one))),
-        findings_more => more(report.findings.len(), run.findings.len(), "finding"),
+        findings_more => omitted_note(report.findings.len(), run.findings.len(), "finding"),
         timeline => timeline.map(|encoded| context! {
             notes => notes(run, encoded.operations),
             has_logs => !run.logs.lines.is_empty(),
@@ -71,7 +71,7 @@ pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateVal
         opens_on_checks => report.findings.is_empty() && report.properties.iter().any(|one| one.id == "crash-recovery"),
         operations => TemplateValue::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
         faults => TemplateValue::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
-        faults_more => more(report.faults.len(), ROWS_MAX, "fault"),
+        faults_more => omitted_note(report.faults.len(), ROWS_MAX, "fault"),
         not_tried => TemplateValue::from_iter(report.not_tried.iter().map(|kind| kind.name())),
         commands => super::commands::groups(report),
         files => files(report),
@@ -96,14 +96,14 @@ fn sensitivity(report: &Report) -> Option<String> {
 }
 
 /// Returns a sentence about the items that are not on the page, if there are any.
-fn more(all: usize, shown: usize, thing: &str) -> Option<String> {
+fn omitted_note(all: usize, shown: usize, thing: &str) -> Option<String> {
     let more = all.checked_sub(shown).filter(|more| *more > 0)?;
     let count = words::plural(more as u64, &format!("more {thing}"));
     Some(format!("report.json has {count}."))
 }
 
 /// Returns the facts in the banner.
-fn facts(run: &RunData<'_>) -> Vec<TemplateValue> {
+fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     let report = run.report;
     let summary = &run.report.run;
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));

@@ -40,7 +40,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 const BEFORE: usize = 6;
 
 /// A message in that file: sender, receiver, type, text, times of sending and arrival, and whether it is marked.
-type Stored = (String, String, String, String, u64, Option<u64>, bool);
+type StoredMessage = (String, String, String, String, u64, Option<u64>, bool);
 
 /// Maximum number of messages; the earliest are left out.
 const MESSAGES_MAX: usize = 400;
@@ -102,7 +102,7 @@ pub(crate) fn load(dir: &Path) -> Option<Vec<SentMessage>> {
     let mut bytes = Vec::new();
     let file = File::open(within(dir, MESSAGES_FILE).ok()??).ok()?;
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    let stored: Vec<Stored> = serde_json::from_slice(&bytes).ok()?;
+    let stored: Vec<StoredMessage> = serde_json::from_slice(&bytes).ok()?;
     let messages = stored
         .into_iter()
         .map(|(from, to, kind, text, sent_ns, received_ns, is_marked)| SentMessage {
@@ -169,7 +169,7 @@ fn draw(name: &str, messages: &[SentMessage], apart: f64, width_min: f64) -> (Ca
         canvas.titled(&message.text, |canvas| {
             match received {
                 Some(_) => arrow(canvas, tone, from, to),
-                None => lost(canvas, tone, from, to),
+                None => draw_lost_message(canvas, tone, from, to),
             }
             let goes_left = to[0] < from[0];
             let (class, beside) = if goes_left { ("meta end", -8.0) } else { ("meta", 8.0) };
@@ -211,7 +211,7 @@ fn arrow(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
 }
 
 /// Draws half of the way, with a cross at its end.
-fn lost(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
+fn draw_lost_message(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
     let [x, y] = [(from[0] + to[0]) / 2.0, (from[1] + to[1]) / 2.0];
     canvas.line(&format!("message{tone}"), from, [x, y]);
     let [left, right, top, bottom] = [x - 5.0, x + 5.0, y - 5.0, y + 5.0].map(number);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_stand_before_nodes_and_services_last() {
+    fn columns_are_ordered_clients_nodes_services() {
         let messages = [
             message("n10", "lin-kv", 1, None),
             message("n2", "c11", 2, Some(3)),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrival_is_a_row_below_its_sending_and_text_stays_text() {
+    fn arrival_is_drawn_below_send_and_text_is_escaped() {
         let drawn = messages_svg(
             "all",
             &[

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_a_turn_in_a_short_run_and_hits_existing_nodes() {
+    fn short_run_injects_every_fault_kind_on_existing_nodes() {
         let nodes = [0, 7, 8, 20, 21].map(NodeId);
         let view = View {
             members: nodes.into(),

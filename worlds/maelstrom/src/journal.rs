@@ -56,7 +56,7 @@ impl Entry {
         }
     }
 
-    fn drawn(self, is_marked: bool) -> SentMessage {
+    fn into_sent_message(self, is_marked: bool) -> SentMessage {
         SentMessage {
             from: self.src,
             to: self.dest,
@@ -129,7 +129,7 @@ pub fn finish(dir: &Path, clients: u32, marked: &[DrawnOperation]) -> io::Result
         }
         None => (0..=u64::MAX, format!("The first {DRAWN} messages and the last {DRAWN}")),
     };
-    let messages = around(dir, span, DRAWN, clients, marked)?;
+    let messages = messages_around(dir, span, DRAWN, clients, marked)?;
     file::replace(&dir.join(DRAWING), messages_svg(&heading, &messages).as_bytes())?;
     if !marked.is_empty() {
         file::replace(&dir.join(MESSAGES_FILE), messages_json(&messages).as_bytes())?;
@@ -140,7 +140,7 @@ pub fn finish(dir: &Path, clients: u32, marked: &[DrawnOperation]) -> io::Result
 
 /// Returns the first and the last messages in a span of time, and the last before it, at most `count` of each. Those of
 /// the operations `marked` are marked.
-fn around(
+fn messages_around(
     dir: &Path,
     span: RangeInclusive<u64>,
     count: usize,
@@ -175,7 +175,7 @@ fn around(
             _ if first.len() < count => &mut first,
             _ => &mut last,
         };
-        kept.push_back(entry.drawn(is_marked));
+        kept.push_back(entry.into_sent_message(is_marked));
         if kept.len() > count {
             kept.pop_front();
         }
@@ -199,7 +199,7 @@ mod tests {
             journal.note(&Entry::of(&message, &text, number, Some(number)));
         }
         journal.close().expect("written");
-        let found = around(dir.path(), 3..=8, 2, 2, &[]).expect("read");
+        let found = messages_around(dir.path(), 3..=8, 2, 2, &[]).expect("read");
         let seen: Vec<_> = found.iter().map(|message| message.sent_ns).collect();
         assert_eq!(seen, [1, 2, 3, 4, 7, 8]);
         for (process, expected) in [(0, false), (1, true), (9, true)] {
@@ -207,7 +207,8 @@ mod tests {
                 "process": process, "node": "n1", "function": "read", "input": null, "output": null, "label": "read",
                 "ending": "ok", "invoked": 0, "invoked_ns": 5, "completed": 1, "completed_ns": 5,
             });
-            let found = around(dir.path(), 5..=5, 1, 2, &[from_value(read).expect("an operation")]).expect("read");
+            let found =
+                messages_around(dir.path(), 5..=5, 1, 2, &[from_value(read).expect("an operation")]).expect("read");
             let marked: Vec<_> = found.iter().map(|message| message.is_marked).collect();
             assert_eq!(marked, [false, expected], "process {process}");
         }

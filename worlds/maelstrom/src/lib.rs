@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Waits until every node has acknowledged `init`. The error says which node did not, and why.
     pub async fn ready(&self) -> Result<(), String> {
-        self.nodes.ready().await
+        self.nodes.ready().await.map_err(|error| error.to_string())
     }
 
     /// Watches the logs of the nodes, and returns when a node has exited or filled its log.

@@ -38,6 +38,18 @@ const TAIL_LINES: usize = 8;
 /// Interval between checks for failed nodes and new log lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The reason why the nodes did not become ready.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("{}", .0.join("; "))]
+    Failed(Vec<String>),
+    #[error(
+        "{node} did not respond to `{kind}` within {} s; does it read its standard input and flush its output?",
+        START_TIMEOUT.as_secs()
+    )]
+    Timeout { node: NodeId, kind: &'static str },
+}
+
 /// The nodes of a cluster.
 pub struct Nodes {
     config: Config,
@@ -152,7 +164,7 @@ impl Nodes {
 
     /// Starts those of `nodes` that were killed.
     pub fn restart(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
-        let is_killed = |node: &NodeId| self.is(*node, |process| process.status == Status::Killed);
+        let is_killed = |node: &NodeId| self.process_matches(*node, |process| process.status == Status::Killed);
         let killed = nodes.iter().copied().filter(is_killed).collect_vec();
         // A process must be gone before its successor starts, since they may share files.
         killed
@@ -235,7 +247,7 @@ impl Nodes {
         sentences.collect()
     }
 
-    pub async fn ready(&self) -> Result<(), String> {
+    pub async fn ready(&self) -> Result<(), StartError> {
         let all_ready = async {
             while !self.names().iter().all(|node| self.is_ready(*node)) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -243,15 +255,12 @@ impl Nodes {
         };
         tokio::select! {
             () = all_ready => return Ok(()),
-            () = self.supervise() => return Err(self.failures().join("; ")),
+            () = self.supervise() => return Err(StartError::Failed(self.failures())),
             () = tokio::time::sleep(START_TIMEOUT) => {}
         }
         let processes = lock(&self.processes);
         let late = processes.iter().find_map(|(node, process)| match process.status {
-            Status::Starting(kind) => Some(format!(
-                "{node} did not respond to `{kind}` within {} s; does it read its standard input and flush its output?",
-                START_TIMEOUT.as_secs()
-            )),
+            Status::Starting(kind) => Some(StartError::Timeout { node: *node, kind }),
             _ => None,
         });
         late.map_or(Ok(()), Err)
@@ -266,25 +275,25 @@ impl Nodes {
         tokio::time::sleep(2 * POLL_INTERVAL).await;
     }
 
-    fn is(&self, node: NodeId, condition: impl FnOnce(&mut Process) -> bool) -> bool {
+    fn process_matches(&self, node: NodeId, condition: impl FnOnce(&mut Process) -> bool) -> bool {
         lock(&self.processes).get_mut(&node).is_some_and(condition)
     }
 
     pub fn is_ready(&self, node: NodeId) -> bool {
-        self.is(node, |process| process.status == Status::Ready)
+        self.process_matches(node, |process| process.status == Status::Ready)
     }
 
     pub fn has_exited(&self, node: NodeId) -> bool {
-        self.is(node, |process| process.child.lock().poll().is_some())
+        self.process_matches(node, |process| process.child.lock().poll().is_some())
     }
 
     /// Returns true if every thread of the node's process is stopped.
     pub fn is_stopped(&self, node: NodeId) -> bool {
-        self.is(node, |process| process.child.lock().is_stopped())
+        self.process_matches(node, |process| process.child.lock().is_stopped())
     }
 
     /// Calls `change` for each of `nodes` that is up.
-    fn each_up(&self, nodes: &[NodeId], change: impl Fn(NodeId, &mut Process)) {
+    fn for_each_running(&self, nodes: &[NodeId], change: impl Fn(NodeId, &mut Process)) {
         let mut processes = lock(&self.processes);
         let chosen = processes
             .iter_mut()
@@ -293,7 +302,7 @@ impl Nodes {
     }
 
     pub fn kill(&self, nodes: &[NodeId]) {
-        self.each_up(nodes, |node, process| {
+        self.for_each_running(nodes, |node, process| {
             process.status = Status::Killed;
             process.signal(Signal::SIGKILL);
             self.network.disconnect(node);
@@ -306,7 +315,7 @@ impl Nodes {
             true => (Signal::SIGSTOP, NodeState::Paused),
             false => (Signal::SIGCONT, NodeState::Resumed),
         };
-        self.each_up(nodes, |node, process| {
+        self.for_each_running(nodes, |node, process| {
             if std::mem::replace(&mut process.is_paused, is_paused) != is_paused {
                 process.signal(signal);
                 self.recorder.node(node, process.incarnation, state, "");

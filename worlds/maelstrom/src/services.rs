@@ -141,12 +141,12 @@ impl Sequential {
         let oldest = (self.newest + 1).saturating_sub(STATES);
         let seen = self.seen.get(client).copied().unwrap_or(0).max(oldest);
         let state = rng.random_range(seen..=self.newest);
-        let (answer, change) = request.apply(self.stored(&request.key, state));
+        let (answer, change) = request.apply(self.value_at(&request.key, state));
         if change.is_none() {
             self.seen.insert(client.to_owned(), state);
             return answer;
         }
-        let (answer, change) = request.apply(self.stored(&request.key, self.newest));
+        let (answer, change) = request.apply(self.value_at(&request.key, self.newest));
         if let Some(value) = change {
             self.newest += 1;
             let oldest = (self.newest + 1).saturating_sub(STATES);
@@ -160,7 +160,7 @@ impl Sequential {
         answer
     }
 
-    fn stored(&self, key: &str, state: u64) -> Option<&Value> {
+    fn value_at(&self, key: &str, state: u64) -> Option<&Value> {
         let values = self.values.get(key)?;
         values
             .iter()
@@ -191,7 +191,7 @@ impl LastWriteWins {
         let [from, to, at] = [(); 3].map(|()| rng.random_range(0..REPLICAS));
         if from != to {
             let source = std::mem::take(&mut self.replicas[from]);
-            self.replicas[to].take_over(&source);
+            self.replicas[to].merge_from(&source);
             self.replicas[from] = source;
         }
         let replica = &mut self.replicas[at];
@@ -205,7 +205,7 @@ impl LastWriteWins {
 }
 
 impl Replica {
-    fn take_over(&mut self, source: &Self) {
+    fn merge_from(&mut self, source: &Self) {
         self.clock = self.clock.max(source.clock);
         for (key, (written, value)) in &source.values {
             let is_newer = self.values.get(key).is_none_or(|(known, _)| known < written);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_linearizable_store_compares_and_creates() {
+    fn linearizable_store_supports_cas_and_create() {
         let mut services = TestServices::new();
         let mut ask = |request| services.ask(Service::LinKv, "n1", request);
         assert_eq!(ask(json!({"type":"read","key":1}))["code"], 20);
@@ -262,7 +262,7 @@ mod tests {
 
     /// Reads may see old states, but never an older one after a newer one, and a client sees its own writes.
     #[test]
-    fn a_sequential_store_never_goes_back_for_a_client() {
+    fn sequential_store_is_monotonic_per_client() {
         let mut services = TestServices::new();
         let mut last = -1;
         let mut is_ever_old = false;
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_differ_for_a_while_and_the_last_write_wins() {
+    fn lww_replicas_converge_to_last_write() {
         let mut services = TestServices::new();
         let mut is_ever_old = false;
         for number in 0..200 {

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_topology_joins_the_nodes_as_its_name_says() {
+    fn topologies_have_expected_neighbors() {
         let nodes: Vec<NodeId> = (0..5).map(NodeId).collect();
         let of = |topology: Topology| {
             let neighbors = topology.neighbors(&nodes);

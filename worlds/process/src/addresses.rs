@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_with_a_taken_port_is_left_alone() {
+    fn skips_address_block_with_port_in_use() {
         let first = Addresses::claim(3).expect("this machine has free loopback addresses");
         let block = first.block;
         let port = first.client_port;
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_has_at_least_one_node_and_not_too_many() {
+    fn rejects_node_count_out_of_range() {
         for requested in [0, NODES_MAX + 1] {
             let error = Addresses::claim(requested).expect_err("refused");
             assert!(matches!(error, WorldError::NodeCount { asked, .. } if asked == requested));

@@ -92,7 +92,7 @@ impl TonicClient {
     }
 
     /// Returns the client, subject to these cuts.
-    pub(crate) fn behind(self, cuts: ClientCuts) -> Self {
+    pub(crate) fn with_cuts(self, cuts: ClientCuts) -> Self {
         Self { cuts, ..self }
     }
 
@@ -115,7 +115,7 @@ impl TonicClient {
     }
 
     /// Moves to the node that serves this client, and closes the connection to the previous one.
-    fn move_on(&mut self) {
+    fn fail_over(&mut self) {
         let Some(moves) = &self.moves else { return };
         let Some(node) = moves.membership.voter_from(moves.home) else {
             return;
@@ -148,7 +148,7 @@ impl TonicClient {
     }
 
     /// Returns the result of a request, and keeps the connection if it still works.
-    fn ended<T>(
+    fn finish_request<T>(
         &mut self,
         channel: Channel,
         answer: Result<Result<Result<T, Status>, Panicked>, Elapsed>,
@@ -275,7 +275,7 @@ impl Client for TonicClient {
     }
 
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
-        self.move_on();
+        self.fail_over();
         if self.connection.is_some() {
             return Ok(());
         }
@@ -300,7 +300,7 @@ impl Client for TonicClient {
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
         let channel = self.take_connection()?;
         let answer = tokio::time::timeout(within, catch_panics(self.send(&channel, call, within))).await;
-        self.ended(channel, answer)
+        self.finish_request(channel, answer)
     }
 
     async fn serve(&mut self, service: Service, within: Duration) -> Result<Served, Failure> {
@@ -310,7 +310,7 @@ impl Client for TonicClient {
         };
         let channel = self.take_connection()?;
         let answer = tokio::time::timeout(within, catch_panics(self.send_service(&channel, service, within))).await;
-        self.ended(channel, answer)
+        self.finish_request(channel, answer)
     }
 }
 
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_come_back_and_each_operation_has_a_number_of_its_own() {
+    async fn calls_return_responses_and_have_unique_operation_ids() {
         let mut client = connected(serve().await).await;
         // 0 means none.
         for number in 1..=3 {
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_node_says_is_kept_word_for_word_and_the_connection_too() {
+    async fn server_error_is_verbatim_and_keeps_connection() {
         let mut client = connected(serve().await).await;
         let refused = Failure::Status {
             code: 8,
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_too_long_to_decode_is_known_to_be_ours() {
+    async fn oversized_response_is_a_client_side_error() {
         let mut client = connected(serve().await).await;
         let Err(Failure::Status { code, message, local }) = client.call(put("long"), LONG).await else {
             panic!("decoded");
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_an_answer_the_deadline_passes_and_the_connection_goes() {
+    async fn timeout_drops_connection() {
         let mut client = connected(serve().await).await;
         let answer = client.call(put("hang"), Duration::from_millis(50)).await;
         assert_eq!(answer, Err(Failure::Deadline));
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_listening_means_that_nothing_was_sent() {
+    async fn refused_connection_is_reported_as_not_sent() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         drop(listener);
@@ -550,7 +550,7 @@ mod tests {
 
     /// The node dies after it has read the request, so it may have executed it.
     #[tokio::test]
-    async fn a_connection_that_breaks_leaves_the_operation_in_doubt() {
+    async fn broken_connection_is_indeterminate() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let node = tokio::spawn(async move {
@@ -567,7 +567,7 @@ mod tests {
 
     /// The node died while the client was idle, and has not been restarted.
     #[tokio::test]
-    async fn a_connection_that_broke_while_idle_is_never_a_definite_answer() {
+    async fn connection_broken_while_idle_gives_no_definite_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let (mut client, accepted) = tokio::join!(connected(address), listener.accept());
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn something_that_speaks_no_http2_breaks_and_panics_nothing() {
+    async fn non_http2_server_fails_call_without_panic() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         tokio::spawn(async move {
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_of_a_library_is_an_answer_that_broke() {
+    async fn library_panic_is_reported_as_broken_call() {
         let panicking = async {
             assert!(std::hint::black_box(false), "malformed");
         };
@@ -613,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_that_is_none_is_refused() {
+    fn rejects_invalid_url() {
         assert!(TonicClient::new(NodeId(1), "http://[", Arc::default()).is_err());
     }
 

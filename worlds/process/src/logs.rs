@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_a_line_has_no_numbers_ids_or_timestamps() {
+    fn log_line_kind_omits_numbers_ids_and_timestamps() {
         for (line, expected) in [
             (
                 "812:X 26 Dec 2026 02:55:31.633 * +switch-master main 127.0.0.2 6379 127.0.0.3 6379",

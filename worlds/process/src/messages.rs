@@ -117,18 +117,19 @@ impl MessageClient {
         transport.expect("a client moves only to nodes for which it has a transport")
     }
 
-    /// Connects if necessary, sends a request that is not part of a workload, and returns the response. The
-    /// error is human-readable.
-    pub(crate) async fn request(&mut self, body: Body, deadline: std::time::Instant) -> Result<Body, String> {
+    /// Connects if necessary, sends a request that is not part of a workload, and returns the response.
+    pub(crate) async fn request(&mut self, body: Body, deadline: std::time::Instant) -> Result<Body, RequestError> {
         let left = || deadline.saturating_duration_since(std::time::Instant::now());
         let response = match self.transport().prepare(left()).await {
             Ok(()) => self.transport().send_request(body, left()).await,
             Err(failure) => Err(failure),
         };
         response.map_err(|failure| match failure {
-            Failure::NotSent(text) | Failure::Broken(text) | Failure::Indefinite { text, .. } => text,
-            Failure::Status { message, .. } => message,
-            Failure::Deadline => "the client did not respond in time".to_owned(),
+            Failure::NotSent(text) | Failure::Broken(text) | Failure::Indefinite { text, .. } => {
+                RequestError::Failed(text)
+            }
+            Failure::Status { message, .. } => RequestError::Failed(message),
+            Failure::Deadline => RequestError::Timeout,
         })
     }
 
@@ -136,6 +137,15 @@ impl MessageClient {
     pub(crate) fn has_crashed(&self) -> bool {
         matches!(&self.transports[&self.node], Transport::Command(client) if client.has_crashed())
     }
+}
+
+/// The reason why [`MessageClient::request`] got no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("{0}")]
+    Failed(String),
+    #[error("the client did not respond in time")]
+    Timeout,
 }
 
 impl Client for MessageClient {

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_own_socket_is_found_from_the_other_side() {
+    fn finds_own_socket_from_peer_address() {
         for host in ["127.0.0.1:0", "[::1]:0", "[::]:0"] {
             let Ok(listener) = TcpListener::bind(host) else {
                 println!("skipped {host}: not available here");

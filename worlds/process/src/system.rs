@@ -486,7 +486,7 @@ mod tests {
                           --initial-cluster-token t --heartbeat-interval 100 --election-timeout 1000";
 
     #[test]
-    fn a_node_of_the_bundled_store_is_told_what_an_etcd_is_told_and_more() {
+    fn bundled_store_flags_extend_etcd_flags() {
         let system = System::Builtin(Builtin {
             executable: crate::helper::path(),
             disk: DiskMode::Volatile,
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_joins_is_told_so_and_how_its_log_is_kept_short() {
+    fn joining_member_gets_join_and_snapshot_flags() {
         let system = System::Builtin(Builtin {
             executable: crate::helper::path(),
             disk: DiskMode::Real,
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_etcd_knows_its_peers_by_their_links() {
+    fn etcd_peer_urls_use_link_addresses() {
         let system = System::Etcd(Etcd {
             binary: "/usr/bin/etcd".into(),
             version: "3.4.23".to_owned(),
@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_systems_are_told_apart() {
+    fn invalid_systems_have_distinct_errors() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("etcd");
         let parse = |text: &str| System::parse(text, "volatile", &[]);
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_and_defects_are_the_bundled_stores() {
+    fn disk_mode_and_defects_require_bundled_store() {
         let defects = ["ack-before-sync".to_owned()];
         let Ok(System::Builtin(builtin)) = System::parse("builtin", "real", &defects) else {
             panic!("the bundled store needs nothing");

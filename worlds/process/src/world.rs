@@ -112,7 +112,7 @@ impl<'a> ProcessWorld<'a> {
         if let Some(url) = self.cluster.described_url(node) {
             let client = TonicClient::new(node, &url, self.operations.clone());
             let client = client.unwrap_or_else(|error| panic!("{url} was looked at when its file was read: {error}"));
-            return ProcessClient::Etcd(Box::new(client.behind(self.cluster.client_cuts())));
+            return ProcessClient::Etcd(Box::new(client.with_cuts(self.cluster.client_cuts())));
         }
         let target = self.cluster.target();
         let url = |node| format!("http://{}", target.endpoint(node));
@@ -120,7 +120,7 @@ impl<'a> ProcessWorld<'a> {
         let client = TonicClient::new(node, &url(node), self.operations.clone())
             .and_then(|client| client.moving(self.cluster.membership(), urls))
             .unwrap_or_else(|error| panic!("{} is made by us: {error}", url(node)));
-        ProcessClient::Etcd(Box::new(client.behind(self.cluster.client_cuts())))
+        ProcessClient::Etcd(Box::new(client.with_cuts(self.cluster.client_cuts())))
     }
 }
 

@@ -171,7 +171,7 @@ fn data_loss_reason(counters: DiskCounters, wiped: Option<&DiskCounters>) -> Opt
 }
 
 /// Returns whether the contents of a disk can be relied on.
-fn is_honest(counters: DiskCounters, wiped: Option<&DiskCounters>) -> bool {
+fn is_disk_reliable(counters: DiskCounters, wiped: Option<&DiskCounters>) -> bool {
     let before = wiped.map_or(0, |before| before.bits_flipped);
     data_loss_reason(counters, wiped).is_none() && counters.bits_flipped == before
 }
@@ -196,7 +196,7 @@ impl LogReader for SimulatorView<'_> {
         }
         let wiped = self.wiped.get(&node);
         let is_honest = self.simulator.with_durable(node, |durable| {
-            let is_honest = is_honest(durable.counters(), wiped);
+            let is_honest = is_disk_reliable(durable.counters(), wiped);
             if is_honest {
                 log.refresh(&DurableFiles(durable));
             }

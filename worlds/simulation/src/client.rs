@@ -72,7 +72,7 @@ impl SimClient {
         request: &impl Message,
         within: Duration,
     ) -> Result<M, Failure> {
-        let operation = self.number();
+        let operation = self.next_operation_number();
         let answer = self.ask(operation, method, request, within).await;
         if let Err(failure) = &answer
             && let Completion::Fail(_) = classify(Access::Write, failure)
@@ -90,7 +90,7 @@ impl SimClient {
     }
 
     /// Returns the number of the next operation. Numbers start at 1, since 0 means that a request has no operation.
-    fn number(&self) -> u64 {
+    fn next_operation_number(&self) -> u64 {
         1 + self.operations.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -108,11 +108,10 @@ impl SimClient {
         };
         let answer = self.send(method, request.encode(), within).await?;
         match wire::decode_answer(answer) {
-            Some(Ok(message)) => {
-                M::decode(message).map_err(|error| local(format!("failed to decode Protobuf message: {error}")))
-            }
-            Some(Err(error)) => Err(refused(error)),
-            None => Err(local("protocol error: cannot read the response".to_owned())),
+            Some(Ok(message)) => M::decode(message)
+                .map_err(|error| decode_failure(format!("failed to decode Protobuf message: {error}"))),
+            Some(Err(error)) => Err(api_failure(error)),
+            None => Err(decode_failure("protocol error: cannot read the response".to_owned())),
         }
     }
 
@@ -128,7 +127,7 @@ impl SimClient {
 }
 
 /// Converts an error of the node.
-fn refused(error: ApiError) -> Failure {
+fn api_failure(error: ApiError) -> Failure {
     Failure::Status {
         code: error.code as i32,
         message: error.text,
@@ -137,7 +136,7 @@ fn refused(error: ApiError) -> Failure {
 }
 
 /// Returns the error for a response that the client cannot decode, with gRPC's code for that.
-fn local(message: String) -> Failure {
+fn decode_failure(message: String) -> Failure {
     Failure::Status {
         code: Code::Internal as i32,
         message,
@@ -176,7 +175,7 @@ impl Client for SimClient {
         self.is_connected = false;
         let answer = match &call {
             Call::Range(request) => self
-                .ask(self.number(), method::RANGE, request, within)
+                .ask(self.next_operation_number(), method::RANGE, request, within)
                 .await
                 .map(Response::Range),
             Call::Put(request) => self.write(method::PUT, request, within).await.map(Response::Put),
@@ -202,15 +201,15 @@ impl Client for SimClient {
                 .await
                 .map(ServiceResponse::Compact),
             Service::Defragment(request) => self
-                .ask(self.number(), method::DEFRAGMENT, request, within)
+                .ask(self.next_operation_number(), method::DEFRAGMENT, request, within)
                 .await
                 .map(ServiceResponse::Defragment),
             Service::Status(request) => self
-                .ask(self.number(), method::STATUS, request, within)
+                .ask(self.next_operation_number(), method::STATUS, request, within)
                 .await
                 .map(ServiceResponse::Status),
             Service::HashKv(request) => self
-                .ask(self.number(), method::HASH_KV, request, within)
+                .ask(self.next_operation_number(), method::HASH_KV, request, within)
                 .await
                 .map(ServiceResponse::HashKv),
             Service::LeaseGrant(request) => self
@@ -222,11 +221,11 @@ impl Client for SimClient {
                 .await
                 .map(ServiceResponse::LeaseRevoke),
             Service::LeaseKeepAlive(request) => self
-                .ask(self.number(), method::LEASE_KEEP_ALIVE, request, within)
+                .ask(self.next_operation_number(), method::LEASE_KEEP_ALIVE, request, within)
                 .await
                 .map(ServiceResponse::LeaseKeepAlive),
             Service::Lock(request) => self
-                .ask(self.number(), method::LOCK, request, within)
+                .ask(self.next_operation_number(), method::LOCK, request, within)
                 .await
                 .map(ServiceResponse::Lock),
             Service::Unlock(request) => self
@@ -234,7 +233,7 @@ impl Client for SimClient {
                 .await
                 .map(ServiceResponse::Unlock),
             Service::Watch(watching) => self.watch(watching.clone(), within).await.map(ServiceResponse::Watch),
-            _ => Err(refused(ApiError::unimplemented("this request"))),
+            _ => Err(api_failure(ApiError::unimplemented("this request"))),
         };
         self.is_connected = matches!(answer, Ok(_) | Err(Failure::Status { local: false, .. }));
         answer

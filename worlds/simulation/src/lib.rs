@@ -102,7 +102,7 @@ impl SimulatedCluster {
     }
 
     /// Returns the settings of a member that joins at `node`, where the nodes in `now` are already members.
-    fn joining(&self, node: NodeId, member: MemberId, now: impl Iterator<Item = NodeId>) -> NodeSettings {
+    fn joining_settings(&self, node: NodeId, member: MemberId, now: impl Iterator<Item = NodeId>) -> NodeSettings {
         let founders: Vec<Peer> = self.nodes().map(peer).collect();
         let cluster = Identity::of_founder(&founders, 0, TOKEN).cluster;
         NodeSettings {
@@ -161,7 +161,7 @@ impl SimulationWorld {
             let lifecycles = Arc::clone(&lifecycles);
             let audit = audit.clone();
             move |recorded| {
-                lifecycles.hear(recorded);
+                lifecycles.on_evidence(recorded);
                 audit.hear(recorded);
                 if let (Some(also), Host::Node(node)) = (&mut also, recorded.place) {
                     also(recorded, audit.trusts(node));

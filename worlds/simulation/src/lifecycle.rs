@@ -113,17 +113,17 @@ impl Lifecycles {
     /// Starts the first incarnation of a node.
     pub(super) fn boot(self: &Arc<Self>, node: NodeId, settings: NodeSettings) {
         self.lock().settings.insert(node, settings);
-        self.begins(node, Incarnation(0));
+        self.on_incarnation_start(node, Incarnation(0));
         let lifecycles = Arc::clone(self);
         self.simulator.boot(node, move |env| {
             let settings = lifecycles.lock().settings.get(&node).cloned();
             let settings = settings.unwrap_or_else(|| unreachable!("{node} was given settings before its first start"));
-            program::live(env, node, settings, Arc::clone(&lifecycles))
+            program::run_incarnation(env, node, settings, Arc::clone(&lifecycles))
         });
     }
 
     /// Plants a timing defect in every node that has not run yet.
-    pub(super) fn plant(&self, defect: Option<TimingDefect>) {
+    pub(super) fn plant_timing_defect(&self, defect: Option<TimingDefect>) {
         self.lock().timing_defect = defect;
     }
 
@@ -148,7 +148,7 @@ impl Lifecycles {
             }
             Some(Lifecycle::Gone { incarnation }) => {
                 self.lock().settings.insert(node, settings);
-                self.begins(node, Incarnation(incarnation.0 + 1));
+                self.on_incarnation_start(node, Incarnation(incarnation.0 + 1));
                 self.simulator.restart(node)
             }
             Some(Lifecycle::Up { .. } | Lifecycle::Down { .. }) => false,
@@ -169,7 +169,7 @@ impl Lifecycles {
     /// Stops a node whose member was removed, and wipes its disk.
     pub(super) fn remove(&self, node: NodeId) {
         self.simulator.disarm(node);
-        self.expect_no_more(node);
+        self.clear_expected_crash(node);
         self.crash(node, Crash::PROCESS, "its member was removed");
         let lies = self.simulator.disk_counters(node).lying_syncs;
         let mut state = self.lock();
@@ -202,11 +202,11 @@ impl Lifecycles {
     }
 
     /// Handles a node that refuses to take part because of the state of its directory.
-    pub(super) fn refused(&self, node: NodeId, incarnation: Incarnation, why: &str) {
+    pub(super) fn on_start_refused(&self, node: NodeId, incarnation: Incarnation, why: &str) {
         if !self.lock().damaged.contains(&node) {
             return self.ended(node, incarnation, why);
         }
-        if self.goes_down(node, incarnation, true) {
+        if self.mark_down(node, incarnation, true) {
             self.give_up_damaged(node);
             self.count("starts-refused");
             let detail = format!("{why}; this is expected, because its data directory was damaged");
@@ -216,11 +216,11 @@ impl Lifecycles {
 
     /// Returns whether a node lost acknowledged data: its disk lied, or its directory was damaged.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        self.lock().lost.contains(&node) || self.has_lied(node)
+        self.lock().lost.contains(&node) || self.has_faked_sync(node)
     }
 
     /// Returns whether a sync of the node's disk has lied since the last wipe.
-    pub(super) fn has_lied(&self, node: NodeId) -> bool {
+    pub(super) fn has_faked_sync(&self, node: NodeId) -> bool {
         let before = self.lock().lies_before.get(&node).copied().unwrap_or_default();
         self.simulator.disk_counters(node).lying_syncs > before
     }
@@ -244,11 +244,11 @@ impl Lifecycles {
         if self.is_lost(node) {
             return false;
         }
-        self.begins(node, Incarnation(incarnation.0 + 1));
+        self.on_incarnation_start(node, Incarnation(incarnation.0 + 1));
         self.simulator.restart(node)
     }
 
-    fn begins(self: &Arc<Self>, node: NodeId, incarnation: Incarnation) {
+    fn on_incarnation_start(self: &Arc<Self>, node: NodeId, incarnation: Incarnation) {
         let lifecycle = Lifecycle::Up {
             incarnation,
             is_ready: false,
@@ -273,7 +273,7 @@ impl Lifecycles {
             Some(Lifecycle::Up { incarnation, .. }) if self.simulator.is_up(node) => incarnation,
             _ => return false,
         };
-        self.goes_down(node, incarnation, true);
+        self.mark_down(node, incarnation, true);
         self.recorder.node(node, incarnation, NodeState::Killed, detail);
         self.simulator.crash(node, crash)
     }
@@ -285,12 +285,12 @@ impl Lifecycles {
     }
 
     /// Returns whether an armed crash of the node is still pending.
-    pub(super) fn expects(&self, node: NodeId) -> bool {
+    pub(super) fn has_armed_crash(&self, node: NodeId) -> bool {
         self.lock().expected.contains_key(&node)
     }
 
     /// Undoes [`Lifecycles::expect`].
-    pub(super) fn expect_no_more(&self, node: NodeId) {
+    pub(super) fn clear_expected_crash(&self, node: NodeId) {
         self.lock().expected.remove(&node);
     }
 
@@ -387,7 +387,7 @@ impl Lifecycles {
         if why == PANICKED
             && let Some(detail) = self.expected_end(node)
         {
-            if self.goes_down(node, incarnation, true) {
+            if self.mark_down(node, incarnation, true) {
                 let name = detail.replace("it crashed", "crashes").replace(' ', "-");
                 *self.lock().ends.entry(name).or_default() += 1;
                 self.recorder.node(node, incarnation, NodeState::Killed, &detail);
@@ -396,7 +396,7 @@ impl Lifecycles {
         }
         let is_leaving = self.lock().leaving.contains(&node);
         if why == REMOVED && is_leaving {
-            if self.goes_down(node, incarnation, true) {
+            if self.mark_down(node, incarnation, true) {
                 self.lock().nodes.insert(node, Lifecycle::Gone { incarnation });
                 self.recorder.node(node, incarnation, NodeState::Exited, why);
             }
@@ -404,7 +404,7 @@ impl Lifecycles {
         }
         let now = self.simulator.now();
         let is_excused = self.lock().excused.get(&node).is_some_and(|until| now <= *until);
-        if !self.goes_down(node, incarnation, is_excused) {
+        if !self.mark_down(node, incarnation, is_excused) {
             return;
         }
         if let Some(Lifecycle::Down { by_itself, .. }) = self.lock().nodes.get_mut(&node) {
@@ -426,7 +426,7 @@ impl Lifecycles {
     }
 
     /// Marks an incarnation as down. Returns false if it was not up.
-    fn goes_down(&self, node: NodeId, ending: Incarnation, by_us: bool) -> bool {
+    fn mark_down(&self, node: NodeId, ending: Incarnation, by_us: bool) -> bool {
         let mut state = self.lock();
         match state.nodes.get_mut(&node) {
             Some(lifecycle @ Lifecycle::Up { .. }) => {
@@ -491,12 +491,12 @@ impl Lifecycles {
     }
 
     /// Processes an event of a node.
-    pub(super) fn hear(&self, recorded: &Recorded) {
+    pub(super) fn on_evidence(&self, recorded: &Recorded) {
         let Host::Node(node) = recorded.place else {
             return;
         };
         let mut state = self.lock();
-        if let Some(name) = rare(&recorded.stamped.evidence) {
+        if let Some(name) = rare_event_name(&recorded.stamped.evidence) {
             *state.said.entry(name).or_default() += 1;
         }
         let (role, term) = match &recorded.stamped.evidence {
@@ -537,7 +537,7 @@ impl Lifecycles {
 }
 
 /// Returns the name of a rare event in coverage reports.
-fn rare(evidence: &Evidence) -> Option<&'static str> {
+fn rare_event_name(evidence: &Evidence) -> Option<&'static str> {
     Some(match evidence {
         Evidence::Truncate { .. } => RARE[0],
         Evidence::Purge { .. } => RARE[1],
@@ -557,7 +557,7 @@ fn rare(evidence: &Evidence) -> Option<&'static str> {
 /// Counted when a deposed leader truncates entries that it had appended and that were never committed.
 const DIVERGED: &str = "leaders-deposed-with-a-divergent-tail";
 
-/// The names that [`rare`] returns, and [`DIVERGED`].
+/// The names that [`rare_event_name`] returns, and [`DIVERGED`].
 const RARE: [&str; 6] = [
     "conflicts-truncated",
     "logs-purged",

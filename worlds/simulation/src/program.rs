@@ -14,12 +14,12 @@ use super::lifecycle::Lifecycles;
 use super::wire::{self, Request};
 
 /// Runs one incarnation of a node. Its end is reported to `lifecycles`, unless it crashes.
-pub(super) async fn live(env: SimEnv, node: NodeId, settings: NodeSettings, lifecycles: Arc<Lifecycles>) {
+pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSettings, lifecycles: Arc<Lifecycles>) {
     let incarnation = Incarnation(env.incarnation());
     let member = match Node::start_with_timing_defect(env.clone(), settings, lifecycles.timing_defect()).await {
         Ok(member) => member,
         Err(error @ StartError::Folder { .. }) => {
-            lifecycles.refused(node, incarnation, &format!("it failed to start: {error}"));
+            lifecycles.on_start_refused(node, incarnation, &format!("it failed to start: {error}"));
             return;
         }
         Err(error) => {
@@ -53,7 +53,7 @@ pub(super) async fn live(env: SimEnv, node: NodeId, settings: NodeSettings, life
     lifecycles.ready(node, incarnation);
     let why = member.failed().await;
     if member.has_refused() {
-        lifecycles.refused(node, incarnation, &why);
+        lifecycles.on_start_refused(node, incarnation, &why);
     } else {
         lifecycles.ended(node, incarnation, &why);
     }

@@ -153,7 +153,7 @@ async fn scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outco
     Ok(Outcome {
         restored,
         stopped: world.unexpected_exits(),
-        answers: writer.answers().await,
+        answers: writer.read_from_each_node().await,
         written: writer.acknowledged,
         ..Outcome::default()
     })
@@ -191,7 +191,7 @@ impl Writer {
     }
 
     /// Reads all keys through each node that serves requests.
-    async fn answers(&mut self) -> BTreeMap<NodeId, BTreeMap<Vec<u8>, i64>> {
+    async fn read_from_each_node(&mut self) -> BTreeMap<NodeId, BTreeMap<Vec<u8>, i64>> {
         let mut answers = BTreeMap::new();
         for client in &mut self.clients {
             let all = RangeRequest {
@@ -219,7 +219,7 @@ mod tests {
     /// A member that has applied other entries than the others stops. With the injected bug it continues and gives
     /// other answers, unless an assertion in openraft's development builds ends it.
     #[test]
-    fn nodes_that_answer_agree_unless_one_keeps_another_past() {
+    fn restored_nodes_agree_unless_one_keeps_diverged_log() {
         let mut stopped = 0;
         let mut found = 0;
         for seed in 4..=9 {
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_is_the_same_run_again() {
+    fn seed_determines_outcome() {
         assert_eq!(run(3, Defects::new()), run(3, Defects::new()));
     }
 }

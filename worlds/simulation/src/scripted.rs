@@ -15,7 +15,8 @@ use tribunal_checker::raft::DurableLog;
 use tribunal_env::{CallError, Env as _, Method, Transport as _};
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 use tribunal_simulation::{
-    Crash, Delay, DiskSettings, Host, LinkSettings, Ruling, Settings, SimEnv, Simulation, Unsynced, World as Simulator,
+    Crash, Delay, DiskSettings, Host, LinkSettings, Ruling, Settings, SimEnv, Simulation, StopReason, Unsynced,
+    World as Simulator,
 };
 use tribunal_store::consensus::wire::{APPEND, INTRODUCE, PRE_VOTE, VOTE};
 use tribunal_store::consensus::{ENTRIES_KEPT, HandlerError, Node, NodeSettings, PeerHandler, QUOTA_BYTES};
@@ -136,7 +137,7 @@ impl Scripted {
         for node in all() {
             scripted.boot(node);
         }
-        scripted.pass()?;
+        scripted.run_step()?;
         for node in all() {
             scripted.look(node)?;
         }
@@ -164,7 +165,7 @@ impl Scripted {
             let settings = settings.clone();
             let ended = Arc::clone(&ended);
             async move {
-                let why = live(env, settings).await;
+                let why = run_incarnation(env, settings).await;
                 lock(&ended).insert(node, why);
             }
         });
@@ -182,8 +183,8 @@ impl Scripted {
         // The node abandons its earlier requests.
         self.world.lose_held(Host::Node(node));
         self.open(node, voters, PRE_VOTE);
-        self.tell(node, STAND)?;
-        self.pass()
+        self.send_control(node, STAND)?;
+        Ok(self.run_step()?)
     }
 
     /// Delivers a candidate's vote request to a node, and the response to the candidate.
@@ -191,32 +192,32 @@ impl Scripted {
         self.expire(voter);
         self.open(candidate, &[voter], VOTE);
         self.world.rule_again();
-        self.pass()
+        Ok(self.run_step()?)
     }
 
     /// Lets a leader replicate to a node until nothing is left to send.
     pub fn append(&mut self, leader: NodeId, follower: NodeId) -> Result<(), String> {
         self.open(leader, &[follower], APPEND);
-        self.tell(leader, BEAT)?;
+        self.send_control(leader, BEAT)?;
         let commits = |scripted: &Self| lock(&scripted.commits).get(&leader).copied();
         let before = commits(self);
         let until = self.world.now() + STEP;
         while self.world.now() < until && commits(self) == before {
             self.run(LOOK_AGAIN)?;
         }
-        self.close()
+        Ok(self.close()?)
     }
 
     /// Cuts the power of a node and starts it again.
     pub fn crash(&mut self, node: NodeId) -> Result<(), String> {
         self.world.crash(node, Crash::REBOOT);
         self.world.restart(node);
-        self.pass()
+        Ok(self.run_step()?)
     }
 
     /// Returns the state of a node.
     pub fn look(&mut self, node: NodeId) -> Result<Seen, String> {
-        let answer = self.tell(node, LOOK)?;
+        let answer = self.send_control(node, LOOK)?;
         let (head, committed) = answer.split_first().ok_or("a node did not respond")?;
         let committed = committed.try_into().map(u64::from_le_bytes);
         let log = self.log(node);
@@ -260,39 +261,64 @@ impl Scripted {
     }
 
     /// Runs a step with the open calls, and then closes them.
-    fn pass(&mut self) -> Result<(), String> {
+    fn run_step(&mut self) -> Result<(), StepError> {
         self.run(STEP)?;
         self.close()
     }
 
-    fn run(&mut self, time: Duration) -> Result<(), String> {
-        self.simulation.run_for(time).map_err(|error| error.to_string())
+    fn run(&mut self, time: Duration) -> Result<(), StepError> {
+        self.simulation.run_for(time).map_err(StepError::Stopped)
     }
 
     /// Closes all calls, and returns an error if the simulator has a finding.
-    fn close(&self) -> Result<(), String> {
+    fn close(&self) -> Result<(), StepError> {
         *lock(&self.open) = AllowedCalls::default();
         let (findings, _) = self.world.findings();
         match findings.first() {
-            Some(finding) => Err(finding.to_string()),
+            Some(finding) => Err(StepError::Finding(finding.to_string())),
             None => Ok(()),
         }
     }
 
-    fn tell(&mut self, node: NodeId, what: Method) -> Result<Bytes, String> {
-        let env = self.world.env(Host::Harness).ok_or("the harness has stopped")?;
+    fn send_control(&mut self, node: NodeId, what: Method) -> Result<Bytes, StepError> {
+        let env = self.world.env(Host::Harness).ok_or(StepError::HarnessStopped)?;
         let call = async move { env.transport().call(member(node), what, Bytes::new(), STEP).await };
-        let answer = self
-            .simulation
-            .run_until(2 * STEP, call)
-            .map_err(|error| error.to_string())?;
+        let answer = self.simulation.run_until(2 * STEP, call).map_err(StepError::Stopped)?;
         answer.map_err(|error| {
             let ended = lock(&self.ended);
             match ended.get(&node) {
-                Some(why) => format!("{node} exited: {why}"),
-                None => format!("{node} does not respond: {error}"),
+                Some(why) => StepError::Exited {
+                    node,
+                    reason: why.clone(),
+                },
+                None => StepError::NoResponse {
+                    node,
+                    reason: error.to_string(),
+                },
             }
         })
+    }
+}
+
+/// The reason why a step could not be completed.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error("{0}")]
+    Stopped(StopReason),
+    #[error("{0}")]
+    Finding(String),
+    #[error("the harness has stopped")]
+    HarnessStopped,
+    #[error("{node} exited: {reason}")]
+    Exited { node: NodeId, reason: String },
+    #[error("{node} does not respond: {reason}")]
+    NoResponse { node: NodeId, reason: String },
+}
+
+// The public steps return their errors as text.
+impl From<StepError> for String {
+    fn from(error: StepError) -> Self {
+        error.to_string()
     }
 }
 
@@ -316,7 +342,7 @@ fn rule(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
 }
 
 /// Runs one incarnation of a node; returns the reason for its end.
-async fn live(env: SimEnv, settings: NodeSettings) -> String {
+async fn run_incarnation(env: SimEnv, settings: NodeSettings) -> String {
     let node = match Node::start(env.clone(), settings).await {
         Ok(node) => node,
         Err(error) => return format!("it failed to start: {error}"),
@@ -334,7 +360,7 @@ async fn live(env: SimEnv, settings: NodeSettings) -> String {
                         HandlerError::Refused(why) => CallError::Refused(why),
                         HandlerError::Failed(why) => CallError::TimedOut(why),
                     }),
-                    Host::Client(_) | Host::Harness => Ok(obey(&node, method).await),
+                    Host::Client(_) | Host::Harness => Ok(handle_control(&node, method).await),
                 }
             }
         }
@@ -342,7 +368,7 @@ async fn live(env: SimEnv, settings: NodeSettings) -> String {
     node.failed().await
 }
 
-async fn obey(node: &Node<SimEnv>, what: Method) -> Bytes {
+async fn handle_control(node: &Node<SimEnv>, what: Method) -> Bytes {
     match what {
         STAND => node.stand().await,
         BEAT => node.send_heartbeat().await,

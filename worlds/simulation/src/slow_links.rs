@@ -109,7 +109,7 @@ fn run_plan(plan: &Plan, seed: u64, defects: Defects, timing_defect: Option<Timi
     });
     let simulator = simulation.world();
     let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
-    world.lifecycles.plant(timing_defect);
+    world.lifecycles.plant_timing_defect(timing_defect);
     let ended = simulation.run_until(TIME_LIMIT, scenario(&world, plan));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
@@ -147,7 +147,7 @@ impl Plan {
     }
 
     /// Returns the time after the start of the slowness, or after a restart, within which every node must have served its client.
-    fn bound(&self) -> Duration {
+    fn progress_timeout(&self) -> Duration {
         let bytes = (self.values * self.value_bytes) as u64;
         let transmission = BOUND_TRANSMISSIONS * Duration::from_millis(bytes * 1_000 / self.bytes_per_second);
         let round_trip = self.latency + self.sync.unwrap_or_default();
@@ -234,7 +234,7 @@ async fn scenario(world: &SimulationWorld, plan: &Plan) -> Result<Outcome, Strin
         written: acknowledged.len() as u64,
         ..Outcome::default()
     };
-    let bound = plan.bound();
+    let bound = plan.progress_timeout();
     for client in &mut clients {
         let node = client.node();
         let stored = loop {

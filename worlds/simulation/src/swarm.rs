@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_draw_different_worlds_and_each_one_its_own_again() {
+    fn environment_varies_by_seed_and_is_deterministic() {
         let all: Vec<(Shape, Environment)> = (0..50).map(|seed| (shape(seed), environment(seed))).collect();
         assert!(all.iter().any(|(shape, _)| shape.nodes == 5) && all.iter().any(|(shape, _)| shape.nodes == 3));
         assert!(all.iter().any(|(_, environment)| environment.loss_ppm == 0));
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_draw_different_faults_and_keep_to_what_is_asked_for() {
+    fn faults_vary_by_seed_within_requested_kinds() {
         let all: BTreeSet<FaultKind> = ABILITIES.into();
         let drawn: Vec<Faults> = (0..200).map(|seed| faults(seed, &all)).collect();
         for kind in &all {

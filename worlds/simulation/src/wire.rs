@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_and_answers_read_back_and_garbage_is_refused() {
+    fn messages_round_trip_and_garbage_is_rejected() {
         let request = Request {
             operation: 7,
             within: Duration::from_millis(3),

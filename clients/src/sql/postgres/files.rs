@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_matching_line_of_the_password_file_counts() {
+    fn password_file_uses_first_matching_line() {
         let file = "#h:1:d:u:comment\nh:1:d\nother:*:*:*:no\nh:*:d:u:a\\:b\\\\\n*:*:*:v:last";
         assert_eq!(find_password(file, ["h", "1", "d", "u"]), Some(Secret::new("a:b\\")));
         assert_eq!(find_password(file, ["h", "1", "d", "v"]), Some(Secret::new("last")));

@@ -165,14 +165,14 @@ impl<'a> Handshake<'a> {
 
     async fn authenticate(&mut self, wire: &mut PostgresWire) -> Result<(), SqlError> {
         match next_request(wire).await? {
-            Message::AuthenticationOk => return self.permit(Method::NONE, false),
+            Message::AuthenticationOk => return self.check_method_allowed(Method::NONE, false),
             Message::AuthenticationCleartextPassword => {
-                self.permit(Method::PASSWORD, false)?;
+                self.check_method_allowed(Method::PASSWORD, false)?;
                 let password = self.password()?;
                 wire.send(|buffer| frontend::password_message(password, buffer)).await?;
             }
             Message::AuthenticationMd5Password(request) => {
-                self.permit(Method::MD5, false)?;
+                self.check_method_allowed(Method::MD5, false)?;
                 let hash = md5_hash(self.login.user.as_bytes(), self.password()?, request.salt());
                 wire.send(|buffer| frontend::password_message(hash.as_bytes(), buffer))
                     .await?;
@@ -199,7 +199,7 @@ impl<'a> Handshake<'a> {
             Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
             None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
         };
-        self.permit(Method::SCRAM, mechanism == SCRAM_SHA_256_PLUS)?;
+        self.check_method_allowed(Method::SCRAM, mechanism == SCRAM_SHA_256_PLUS)?;
 
         let mut scram = ScramSha256::new(self.password()?, binding);
         wire.send(|buffer| frontend::sasl_initial_response(mechanism, scram.message(), buffer))
@@ -218,7 +218,7 @@ impl<'a> Handshake<'a> {
     }
 
     /// Checks a method against the user's requirements. It must precede every use of the password.
-    fn permit(&self, method: Method, is_bound: bool) -> Result<(), SqlError> {
+    fn check_method_allowed(&self, method: Method, is_bound: bool) -> Result<(), SqlError> {
         let security = &self.login.security;
         if security.binding == Binding::Require && !is_bound {
             return Err(broken(

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_known_products_are_held_to_snapshot_isolation() {
+    fn snapshot_isolation_is_expected_only_of_known_products() {
         for (version, name) in [
             (
                 "PostgreSQL 15.8 (Debian 15.8-0) on x86_64, compiled by gcc",

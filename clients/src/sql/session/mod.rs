@@ -49,8 +49,8 @@ impl Plan {
     /// Returns the result of a transaction's read, given the text in the row.
     fn value(&self, text: Option<String>) -> Value {
         match self.workload.as_str() {
-            "append" => Value::from_iter(text.iter().flat_map(|list| list.split(',')).map(stored)),
-            _ => text.as_deref().map(stored).into(),
+            "append" => Value::from_iter(text.iter().flat_map(|list| list.split(',')).map(parse_stored_value)),
+            _ => text.as_deref().map(parse_stored_value).into(),
         }
     }
 }
@@ -113,7 +113,7 @@ fn is_read_only(kind: &str, request: &Body) -> bool {
 }
 
 /// Returns a stored number. Anything else stays text, which the checker reports as a value that was never written.
-fn stored(text: &str) -> Value {
+fn parse_stored_value(text: &str) -> Value {
     text.parse::<i64>().map_or_else(|_| text.into(), Value::from)
 }
 
@@ -183,7 +183,7 @@ impl Session {
                 // Some errors of MySQL undo only their statement. Closing the connection also rolls back.
                 self.is_open = self.is_open && self.query("ROLLBACK").await.is_ok();
                 return match reason {
-                    Abort::Failed(error) => self.definite(&error),
+                    Abort::Failed(error) => self.definite_failure(&error),
                     Abort::Response(response) => response,
                 };
             }
@@ -198,7 +198,7 @@ impl Session {
             }
             Err(error) if error.is_one_of(self.dialect.failed_commits) => {
                 self.is_open = self.query("ROLLBACK").await.is_ok();
-                self.definite(&error)
+                self.definite_failure(&error)
             }
             Err(error) => {
                 self.is_open = false;
@@ -207,7 +207,7 @@ impl Session {
         }
     }
 
-    fn definite(&self, error: &SqlError) -> Body {
+    fn definite_failure(&self, error: &SqlError) -> Body {
         match error.is_one_of(self.dialect.conflicts) {
             true => Body::error(ErrorCode::TXN_CONFLICT, error.to_string()),
             false => Body::error(ErrorCode::TEMPORARILY_UNAVAILABLE, error.to_string()),
@@ -262,7 +262,7 @@ impl Session {
             }
             ("register", "read") => {
                 let value = self.read(&plan, &key(field("key"))?).await?;
-                return Ok(ok.with("value", value.as_deref().map(stored)));
+                return Ok(ok.with("value", value.as_deref().map(parse_stored_value)));
             }
             ("register", "write") => {
                 self.write(&plan, &key(field("key"))?, Change::Set(integer(field("value"))?))
@@ -294,7 +294,7 @@ impl Session {
                 let rows = self.query(format!("SELECT val FROM {}", plan.tables[0])).await?.rows;
                 return Ok(ok.with(
                     "value",
-                    Value::from_iter(rows.iter().flatten().map(|text| stored(text))),
+                    Value::from_iter(rows.iter().flatten().map(|text| parse_stored_value(text))),
                 ));
             }
             ("bank", "transfer") => {
@@ -437,7 +437,7 @@ impl Session {
                 .rows
             {
                 if let [account, balance] = &row[..] {
-                    balances[account] = stored(balance);
+                    balances[account] = parse_stored_value(balance);
                 }
             }
             self.pause().await;
@@ -481,7 +481,7 @@ impl Connection for Session {
                 kind => return self.transaction(kind, request).await,
             };
             self.is_open &= probed.is_ok();
-            probed.unwrap_or_else(|error| self.definite(&error))
+            probed.unwrap_or_else(|error| self.definite_failure(&error))
         })
     }
 

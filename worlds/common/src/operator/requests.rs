@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_request_that_was_never_appended_has_certainly_failed() {
+    fn failure_is_definite_only_if_request_was_never_appended() {
         assert!(AdminError::not_sent("connection refused").is_certain());
         assert!(AdminError::from(ApiError::unhealthy().text).is_certain());
         for doubtful in [ApiError::timed_out(), ApiError::leader_changed(), ApiError::stopped()] {

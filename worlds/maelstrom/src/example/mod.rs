@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// Sends a request to a service. An error can be passed on to the client: it is that of the service, or a timeout.
-    fn ask(&mut self, service: &str, request: Body) -> Result<Body, Body> {
+    fn call_service(&mut self, service: &str, request: Body) -> Result<Body, Body> {
         let number = self.next_number();
         self.send(service, request.with("msg_id", number));
         let deadline = Instant::now() + SERVICE_WITHIN;

@@ -9,7 +9,7 @@ const ATTEMPTS: usize = 20;
 
 /// Returns the value of a key; null if there is none.
 fn read(node: &mut Node, key: &str) -> Result<Value, Body> {
-    match node.ask("lin-kv", Body::of_type("read").with("key", key)) {
+    match node.call_service("lin-kv", Body::of_type("read").with("key", key)) {
         Ok(answer) => Ok(answer.get("value").cloned().unwrap_or_default()),
         Err(error) if has_code(&error, ErrorCode::KEY_DOES_NOT_EXIST) => Ok(Value::Null),
         Err(error) => Err(error),
@@ -43,7 +43,7 @@ fn update<T>(
                 .with("to", after)
                 .with("create_if_not_exists", true),
         };
-        match node.ask("lin-kv", request) {
+        match node.call_service("lin-kv", request) {
             Ok(_) => return Ok(result),
             Err(error) if has_code(&error, ErrorCode::PRECONDITION_FAILED) => {}
             Err(error) => return Err(error),
@@ -54,7 +54,7 @@ fn update<T>(
 
 /// Passes a request on to a key-value store. The buggy variant uses a store that may return old values.
 pub fn register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
-    node.ask(if is_wrong { "seq-kv" } else { "lin-kv" }, request.clone())
+    node.call_service(if is_wrong { "seq-kv" } else { "lin-kv" }, request.clone())
 }
 
 /// Runs a transaction over lists and registers, all of which are stored as one value.

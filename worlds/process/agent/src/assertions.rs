@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_truncates_its_output_keeps_that_of_the_others() {
+    fn truncating_output_keeps_assertions_of_other_processes() {
         let top = tempfile::tempdir().expect("a directory");
         let inbox = AssertionInbox::create(top.path().join("inbox")).expect("an inbox");
         let (_, path) = AssertionInbox::variable(inbox.path());

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_travel_both_ways_once_and_stay_in_the_directory() {
+    fn mirror_syncs_both_ways_once_within_its_directory() {
         let top = tempfile::tempdir().expect("a directory");
         let [here, there] = ["here", "there"].map(|name| top.path().join(name));
         let [mut near, mut far] = [&here, &there].map(|directory| {

@@ -60,7 +60,7 @@ pub(crate) fn mount_shared_memory(needed: &[PathBuf]) -> io::Result<()> {
     if !directory.is_dir() || needed.iter().any(|path| path == directory) {
         return Ok(());
     }
-    cover(directory, "mode=1777", entries_toward(directory, needed))
+    mask_directory(directory, "mode=1777", entries_toward(directory, needed))
 }
 
 /// Mounts the data directory at the job's private path, if it has one. In an image, `root::enter` does that.
@@ -72,7 +72,7 @@ pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
     let mounted = make_private().and_then(|()| {
         if let Some(parent) = target.parent().filter(|_| !target.exists()) {
             let entries = fs::read_dir(parent)?.flatten().map(|entry| entry.file_name());
-            cover(parent, "mode=755", entries.collect())?;
+            mask_directory(parent, "mode=755", entries.collect())?;
             fs::create_dir(target)?;
         }
         bind(Path::new(data), target)
@@ -138,7 +138,7 @@ pub(crate) fn open_paths(job: &Job, ids: Ids) -> io::Result<()> {
         if needed.iter().any(|path| path == directory) && directory.parent() != Some(Path::new("/")) {
             entries.extend(fs::read_dir(directory)?.flatten().map(|entry| entry.file_name()));
         }
-        cover(directory, "mode=755", entries)?;
+        mask_directory(directory, "mode=755", entries)?;
     }
     std::env::set_current_dir(working_directory)
 }
@@ -151,7 +151,7 @@ fn entries_toward(directory: &Path, paths: &[PathBuf]) -> BTreeSet<OsString> {
 }
 
 /// Mounts an empty file system over a directory, and mounts these of its entries in it again.
-fn cover(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Result<()> {
+fn mask_directory(directory: &Path, options: &str, entries: BTreeSet<OsString>) -> io::Result<()> {
     // Through its descriptor, the directory stays reachable under the mount.
     let below = File::open(directory)?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", below.as_raw_fd()));

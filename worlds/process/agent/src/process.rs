@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_spaces_and_parentheses_does_not_shift_the_fields() {
+    fn parses_stat_with_spaces_and_parentheses_in_name() {
         let fields: Vec<String> = (4..=52).map(|field| field.to_string()).collect();
         let text = format!("7 (a ) b (c) T {}\n", fields.join(" "));
         let expected = Stat {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn we_are_current_and_not_stopped() {
+    fn own_process_is_alive_and_not_stopped() {
         let own = Process::with_pid(std::process::id()).expect("we run");
         assert!(own.is_current());
         let earlier = Process {

@@ -327,7 +327,7 @@ impl Agent {
             }),
         };
         let (mut command, shape) = match &self.method {
-            SpawnMethod::Setpriv(setpriv) => through_setpriv(setpriv, job)?,
+            SpawnMethod::Setpriv(setpriv) => setpriv_command(setpriv, job)?,
             SpawnMethod::Keepers(prepared) => {
                 let shape = match job.disk_control {
                     Some(_) => Shape::KeptOnDisk,
@@ -414,7 +414,7 @@ fn signal_tree(tree: &mut Tree, signal: Signal) {
     let _ = tree.signal(signal);
 }
 
-fn through_setpriv(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
+fn setpriv_command(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
     if job.user.is_some() || job.disk_control.is_some() || job.data_at.is_some() {
         return Err(io::Error::other(
             "another user or a volatile disk needs the `tribunal` program: put it in your PATH, or set the environment \

@@ -116,7 +116,7 @@ impl Tree {
         }
         let status = self.child.try_wait().ok().flatten()?;
         // A keeper that is swept while it starts has no handler yet.
-        let is_swept = self.is_kept() && self.first.is_none() && status.signal() == Some(SWEEP as i32);
+        let is_swept = self.has_keeper() && self.first.is_none() && status.signal() == Some(SWEEP as i32);
         self.status = Some(match is_swept {
             true => ExitStatus::from_raw(Signal::SIGKILL as i32),
             false => status,
@@ -188,7 +188,7 @@ impl Tree {
             return Vec::new();
         }
         let descendants = self.root.descendants();
-        match self.is_kept() {
+        match self.has_keeper() {
             true => descendants.into_iter().skip(self.helpers()).collect(),
             false => [vec![self.root], descendants].concat(),
         }
@@ -211,7 +211,7 @@ impl Tree {
         // Stopped, the disk server cannot sync when it sees the program exit. The kill reports any error.
         let _ = self.send(helpers.clone(), Signal::SIGSTOP);
         let killed = self.send(self.programs().into_iter().chain(helpers), Signal::SIGKILL);
-        if self.is_kept() {
+        if self.has_keeper() {
             self.root.signal(SWEEP)?;
             // Someone else may have stopped it.
             self.root.signal(Signal::SIGCONT)?;
@@ -235,7 +235,7 @@ impl Tree {
 
     /// Sends a signal to each of these processes, and to the child's group if it has no keeper.
     fn send(&self, processes: impl IntoIterator<Item = Process>, signal: Signal) -> io::Result<()> {
-        let group = (!self.is_kept()).then(|| self.root.id());
+        let group = (!self.has_keeper()).then(|| self.root.id());
         // A second SIGTERM makes some programs exit without cleaning up.
         let is_outside = |process: &Process| group.is_none() || nix::unistd::getpgid(Some(process.id())).ok() != group;
         let outside: Vec<Process> = processes.into_iter().filter(is_outside).collect();
@@ -244,7 +244,7 @@ impl Tree {
         others.into_iter().try_for_each(|sent| sent).and(first)
     }
 
-    fn is_kept(&self) -> bool {
+    fn has_keeper(&self) -> bool {
         matches!(self.shape, Shape::Kept | Shape::KeptOnDisk)
     }
 

@@ -41,7 +41,7 @@ impl Ids {
     }
 
     /// Returns whether this process can really take these ids: it is root, and its user namespace has them.
-    fn can_be_taken(self) -> bool {
+    fn can_switch_to(self) -> bool {
         let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
         let has_user = |line: &str| {
             let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -108,7 +108,7 @@ pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) ->
     }
     match account.as_ref().map(|account| account.ids).or(real_ids) {
         Some(ids) if ids.user == Ids::own().user => Ok(()),
-        Some(ids) if ids.can_be_taken() => {
+        Some(ids) if ids.can_switch_to() => {
             if let Some((_, home)) = account.and_then(|account| account.entry) {
                 command.env("HOME", home);
             }
@@ -140,10 +140,10 @@ pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
     };
     let is_foreign = || fs::metadata(data).is_ok_and(|metadata| metadata.uid() != ids.user);
     let is_image_root = job.image.is_some() && ids.user == 0;
-    if is_image_root && ids.can_be_taken() && !is_foreign() {
+    if is_image_root && ids.can_switch_to() && !is_foreign() {
         open_to_any_user(Path::new(data)).map_err(with_context(format_args!("change the mode of {data:?}")))?;
     }
-    if !is_image_root && ids.can_be_taken() && (is_thorough || is_foreign()) {
+    if !is_image_root && ids.can_switch_to() && (is_thorough || is_foreign()) {
         change_owner(Path::new(data), ids).map_err(with_context(format_args!("change the owner of {data:?}")))?;
     }
     Ok(())

@@ -129,14 +129,14 @@ pub(crate) struct Image {
 impl Image {
     pub(crate) fn read() -> io::Result<Self> {
         if !IS_POSSIBLE {
-            return Err(unusable("clock faults need an x86-64 machine".to_owned()));
+            return Err(unusable_error("clock faults need an x86-64 machine".to_owned()));
         }
         let own = vdso("self")?;
         let mut bytes = vec![0; (own.end - own.start) as usize];
         File::open("/proc/self/mem")?.read_exact_at(&mut bytes, own.start)?;
         let find = |(name, offset)| match function(&bytes, name) {
             Some(at) => Ok((at as usize, offset)),
-            None => Err(unusable(format!("the vDSO has no {name}"))),
+            None => Err(unusable_error(format!("the vDSO has no {name}"))),
         };
         let functions = FUNCTIONS.into_iter().map(find).collect::<io::Result<_>>()?;
         Ok(Self { bytes, functions })
@@ -147,7 +147,7 @@ impl Image {
         let memory = memory(process)?;
         let start = idle_vdso(process)?.start;
         if !self.is_mapped(&memory, start)? {
-            return Err(unusable("it is not a 64-bit program".to_owned()));
+            return Err(unusable_error("it is not a 64-bit program".to_owned()));
         }
         // The vDSO ends with section headers and padding, which no running program needs.
         let code_at = self.bytes.len() - code.len();
@@ -208,7 +208,7 @@ fn parameters(skew: Skew) -> io::Result<Vec<u8>> {
     Ok(words.flat_map(i64::to_le_bytes).collect())
 }
 
-fn unusable(why: String) -> io::Error {
+fn unusable_error(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, why)
 }
 
@@ -233,7 +233,7 @@ fn vdso(pid: &str) -> io::Result<Range<u64>> {
         let number = |text| u64::from_str_radix(text, 16).ok();
         Some(number(start)?..number(end)?)
     });
-    range.ok_or_else(|| unusable("the process has no vDSO".to_owned()))
+    range.ok_or_else(|| unusable_error("the process has no vDSO".to_owned()))
 }
 
 /// Returns the address range of the vDSO, unless a thread runs or would continue within it.
@@ -323,7 +323,7 @@ mod tests {
 
         /// Asserts that each clock of the child is what `expected` makes of a true time during the question.
         #[track_caller]
-        fn shows(&mut self, expected: impl Fn(usize, i128) -> [i128; 2]) {
+        fn assert_clocks(&mut self, expected: impl Fn(usize, i128) -> [i128; 2]) {
             let before = clocks();
             let mut line = String::new();
             writeln!(self.0.stdin.as_ref().expect("piped")).expect("written");
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn another_process_reads_skewed_clocks_until_that_is_undone() {
+    fn skews_and_restores_clocks_of_another_process() {
         if std::env::var_os("TRIBUNAL_CLOCK_READER").is_some() {
             return io::stdin()
                 .lines()
@@ -370,7 +370,7 @@ mod tests {
         for mut reader in [&mut this_test, &mut bash].map(Reader::start) {
             let image = Image::read().expect("a vDSO");
             let process = Process::with_pid(reader.0.id()).expect("it runs");
-            reader.shows(|_, time| [time; 2]);
+            reader.assert_clocks(|_, time| [time; 2]);
             for (effect, offsets, ppm) in [
                 (Skew::WallJump(-86_400_500), [-86_400 * SECOND - SECOND / 2, 0, 0], 0),
                 (Skew::Jump(60_000), [60 * SECOND; 3], 0),
@@ -383,13 +383,13 @@ mod tests {
                 let origins = [earliest, clocks()];
                 assert!(image.is_skewed(process));
                 std::thread::sleep(Duration::from_millis(100));
-                reader.shows(|clock, time| {
+                reader.assert_clocks(|clock, time| {
                     let [a, b] = origins.map(|origin| time + offsets[clock] + (time - origin[clock]) * ppm / 1_000_000);
                     [a.min(b), a.max(b)]
                 });
                 reader.when_idle(|process| image.restore(process));
                 assert!(!image.is_skewed(process));
-                reader.shows(|_, time| [time; 2]);
+                reader.assert_clocks(|_, time| [time; 2]);
             }
             assert!(reader.0.wait().expect("it exits").success());
         }

@@ -184,7 +184,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
 
         #[test]
-        fn any_job_arrives_unchanged_and_a_truncated_one_does_not_arrive(word: Vec<u8>, id: Id, cut: usize) {
+        fn job_round_trips_and_truncated_job_is_rejected(word: Vec<u8>, id: Id, cut: usize) {
             let word = OsString::from_vec(word);
             let order = (id, Order::Start(Job::new([&word], &word).env(&word, &word)));
             let mut bytes = Vec::new();

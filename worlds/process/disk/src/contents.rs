@@ -234,7 +234,7 @@ mod tests {
         /// Goal: readers see every write, and after a power failure what was synced last. Method: random steps,
         /// compared with two plain vectors.
         #[test]
-        fn readers_see_all_and_a_power_failure_leaves_what_was_synced(steps in prop::collection::vec(step(), 1..25)) {
+        fn reads_see_all_writes_and_power_failure_keeps_synced_data(steps in prop::collection::vec(step(), 1..25)) {
             let file = tempfile::tempfile()?;
             let mut contents = Contents::of(&file)?;
             let mut seen = Vec::new();

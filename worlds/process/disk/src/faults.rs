@@ -78,7 +78,7 @@ impl FaultInjector {
     /// Returns the duration of the next sync, or an error if it fails. A normal sync with nothing to write takes no time.
     pub(crate) fn on_sync(&mut self, has_work: bool) -> Result<Duration, ()> {
         let faults = self.now();
-        if self.is_drawn(faults.sync_errors_percent) {
+        if self.draw_chance(faults.sync_errors_percent) {
             self.count(|counts| &mut counts.failed_syncs);
             return Err(());
         }
@@ -101,7 +101,7 @@ impl FaultInjector {
             self.count(|counts| &mut counts.refused_writes);
             return Err(fuser::Errno::ENOSPC);
         }
-        if self.is_drawn(faults.write_errors_percent) {
+        if self.draw_chance(faults.write_errors_percent) {
             self.count(|counts| &mut counts.failed_writes);
             return Err(fuser::Errno::EIO);
         }
@@ -112,7 +112,8 @@ impl FaultInjector {
     pub(crate) fn on_read(&mut self, inode: u64, bytes: Range<u64>) -> Result<(), fuser::Errno> {
         let sectors = self.now().unreadable_sectors;
         self.unreadable.truncate(sectors as usize);
-        if self.unreadable.len() < sectors as usize && !bytes.is_empty() && self.is_drawn(sectors.saturating_mul(25)) {
+        if self.unreadable.len() < sectors as usize && !bytes.is_empty() && self.draw_chance(sectors.saturating_mul(25))
+        {
             self.unreadable.push((inode, bytes.start));
         }
         if self
@@ -130,7 +131,7 @@ impl FaultInjector {
         self.now().is_full
     }
 
-    fn is_drawn(&mut self, percent: u32) -> bool {
+    fn draw_chance(&mut self, percent: u32) -> bool {
         percent > 0 && self.rng.next_u32() % 100 < percent
     }
 
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_does_what_it_is_told_and_says_so() {
+    fn injects_and_counts_configured_faults() {
         let folder = tempfile::tempdir().expect("a folder");
         let control = Control::new(folder.path());
         let mut disk = FaultInjector::new(control.clone());

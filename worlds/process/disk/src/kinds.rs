@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_names_share_a_kind_and_fixed_ones_keep_theirs() {
+    fn file_kinds_group_random_names_but_not_fixed_names() {
         let words = ["qzkwpa", "Hxmtuv", "pl_krs", "ZZQRTy", "mnopq7", "uvwxyz"];
         let paths = words.map(|word| [format!("state.{word}"), format!("jobs/{word}/{word}.tmp")]);
         let operations = paths

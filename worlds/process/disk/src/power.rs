@@ -14,9 +14,9 @@ use std::time::Instant;
 use fuser::INodeNo;
 
 use crate::control::{Control, SEED};
+use crate::inodes::{InodeTable, OpenFile};
 use crate::journal::{Journal, NameChange};
 use crate::model::{Effect, Fate, Label, Level, Loss, LossPattern, Unsynced};
-use crate::nodes::{InodeTable, OpenFile};
 
 /// The control file with the number of power failures at each kind of point.
 const FAILURES: &str = "power-failures.json";
@@ -29,7 +29,7 @@ const NAME_CHANGES_MAX: usize = 256;
 
 /// The place of a power failure among the file operations.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Moment {
+pub(crate) enum PowerFailurePoint {
     BeforeOperation,
     DuringWrite,
     AfterOperation,
@@ -133,7 +133,7 @@ impl VolatileState {
 
     /// Does what the kernel does over time: commits old name changes, and writes old data back.
     pub(crate) fn write_back(&mut self, nodes: &mut InodeTable) -> io::Result<()> {
-        self.unsynced.age(self.began.elapsed());
+        self.unsynced.advance_time(self.began.elapsed());
         self.forget_durable_names();
         let changes = &mut self.unsynced.changes;
         // The data of a deleted file is gone once it is closed.
@@ -154,7 +154,7 @@ impl VolatileState {
 
     /// Turns the underlying directory into a state after a power failure, and says what was lost. `point` is the kind of
     /// place at which it happens. The disk must not be used afterwards.
-    pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: Moment, point: &str) -> String {
+    pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: PowerFailurePoint, point: &str) -> String {
         let applied = self.write_back(nodes).and_then(|()| {
             let loss = self.draw(moment, point)?;
             self.apply(nodes, &loss).map(|()| self.unsynced.describe(&loss))
@@ -167,7 +167,7 @@ impl VolatileState {
 
     /// Chooses a loss. The first two power failures at a point, and every second one after them, lose as much as they can
     /// without undoing the operation before them, so that a trigger has a known effect. The others are random.
-    fn draw(&self, moment: Moment, point: &str) -> io::Result<Loss> {
+    fn draw(&self, moment: PowerFailurePoint, point: &str) -> io::Result<Loss> {
         let mut counts: BTreeMap<String, u64> = self.control.read(FAILURES)?;
         let count = *counts
             .entry(point.to_owned())
@@ -181,9 +181,9 @@ impl VolatileState {
                 (self.control.read::<u64>(SEED)?, point, count).hash(&mut seed);
                 of(LossPattern::Random(seed.finish()))
             }
-            Moment::BeforeOperation => of(LossPattern::Everything),
-            Moment::DuringWrite => return Ok(self.unsynced.interrupted_write()),
-            Moment::AfterOperation => of(LossPattern::Writes),
+            PowerFailurePoint::BeforeOperation => of(LossPattern::Everything),
+            PowerFailurePoint::DuringWrite => return Ok(self.unsynced.interrupted_write()),
+            PowerFailurePoint::AfterOperation => of(LossPattern::Writes),
         };
         // Only the newest contents are in memory, so the writes before a lost truncation cannot survive.
         let changes = self.unsynced.changes.iter().enumerate();

@@ -177,7 +177,7 @@ impl Filesystem for Disk {
         let target = state
             .nodes
             .path(number)
-            .and_then(|path| fs::read_link(state.nodes.below(path)).map_err(errno));
+            .and_then(|path| fs::read_link(state.nodes.backing_path(path)).map_err(errno));
         answer!(reply, target, target => reply.data(target.as_os_str().as_bytes()));
     }
 
@@ -229,7 +229,7 @@ impl Filesystem for Disk {
 
     fn link(&self, _: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.lock();
-        let original = state.nodes.path(number).map(|path| state.nodes.below(path));
+        let original = state.nodes.path(number).map(|path| state.nodes.backing_path(path));
         let link = |original| state.create((parent, name), (None, None), |path| fs::hard_link(original, path));
         reply_entry(reply, original.and_then(link));
     }
@@ -434,7 +434,7 @@ impl Filesystem for Disk {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let mut state = self.lock();
         let is_full = state.injector.is_full();
-        let found = statvfs(&state.nodes.below(Path::new(""))).map_err(errno);
+        let found = statvfs(&state.nodes.backing_path(Path::new(""))).map_err(errno);
         answer!(reply, found, all => {
             let free = if is_full { 0 } else { all.blocks_available() };
             reply.statfs(

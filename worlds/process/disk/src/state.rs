@@ -17,9 +17,9 @@ use nix::sys::time::TimeSpec;
 
 use crate::control::{Control, POWER_FAILURE, REJECTED};
 use crate::faults::FaultInjector;
+use crate::inodes::{InodeTable, OpenFile};
 use crate::journal::NameChange;
-use crate::nodes::{InodeTable, OpenFile};
-use crate::power::{Moment, VolatileState};
+use crate::power::{PowerFailurePoint, VolatileState};
 use crate::recording::{Action, Attributes, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
 use crate::stalls::{Stall, Stalls};
 use crate::traps::{Traps, wait_for_kill};
@@ -64,9 +64,13 @@ pub(crate) struct DiskState {
 /// Crash points.
 impl DiskState {
     /// Passes the point before an operation.
-    fn before(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
+    fn before_operation(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
         self.serve_power_request();
-        self.pass(&format!("before {operation}"), paths, Moment::BeforeOperation);
+        self.pass(
+            &format!("before {operation}"),
+            paths,
+            PowerFailurePoint::BeforeOperation,
+        );
         if self.traps.is_killed() {
             Err(Errno::EINTR)
         } else {
@@ -75,16 +79,16 @@ impl DiskState {
     }
 
     /// Passes the point after an operation, before its response.
-    fn after(&mut self, operation: &str, paths: &[&Path]) {
+    fn after_operation(&mut self, operation: &str, paths: &[&Path]) {
         let moment = if operation == "write" {
-            Moment::DuringWrite
+            PowerFailurePoint::DuringWrite
         } else {
-            Moment::AfterOperation
+            PowerFailurePoint::AfterOperation
         };
         self.pass(&format!("after {operation}"), paths, moment);
     }
 
-    fn pass(&mut self, point: &str, paths: &[&Path], moment: Moment) {
+    fn pass(&mut self, point: &str, paths: &[&Path], moment: PowerFailurePoint) {
         let cut_power = |point: &str| self.volatile.cut_power(&mut self.nodes, moment, point);
         self.traps.pass(point, paths, cut_power);
     }
@@ -97,7 +101,9 @@ impl DiskState {
     /// Simulates a power failure if [`Control::request_power_failure`] has asked for one. It then never returns.
     pub(crate) fn serve_power_request(&mut self) {
         if !self.is_write_through && self.control.is_power_failure_requested() {
-            let loss = self.volatile.cut_power(&mut self.nodes, Moment::AfterOperation, "kill");
+            let loss = self
+                .volatile
+                .cut_power(&mut self.nodes, PowerFailurePoint::AfterOperation, "kill");
             self.control.publish(POWER_FAILURE, &loss);
             wait_for_kill();
         }
@@ -122,7 +128,7 @@ impl DiskState {
             operation.action
         {
             // A recording disk writes through, so the file below it is up to date.
-            operation.modified = fs::symlink_metadata(self.nodes.below(path))
+            operation.modified = fs::symlink_metadata(self.nodes.backing_path(path))
                 .and_then(|file| file.modified())
                 .ok();
         }
@@ -186,7 +192,7 @@ impl DiskState {
     pub(crate) fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         let name = self.name(number);
         let range = offset..offset.saturating_add(bytes.len() as u64);
-        self.before("write", &[&name])?;
+        self.before_operation("write", &[&name])?;
         let open = self.nodes.file(number)?;
         self.injector
             .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
@@ -199,13 +205,13 @@ impl DiskState {
         } else {
             self.volatile.write(number, &name, range, old_length);
         }
-        self.after("write", &[&name]);
+        self.after_operation("write", &[&name]);
         Ok(())
     }
 
     fn truncate(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
         let name = self.name(number);
-        self.before("truncate", &[&name])?;
+        self.before_operation("truncate", &[&name])?;
         // Extending a file leaves a hole, which takes no space.
         self.injector.on_write(|| false)?;
         // A file can be truncated by path, without being open.
@@ -219,7 +225,7 @@ impl DiskState {
         let kept = if self.is_write_through { open.sync() } else { Ok(()) };
         self.nodes.close(number);
         self.record_on(number, Action::Resize(length), &[]);
-        self.after("truncate", &[&name]);
+        self.after_operation("truncate", &[&name]);
         kept.map_err(errno)
     }
 
@@ -264,7 +270,7 @@ impl DiskState {
     /// Begins a sync of a file or directory, and returns how long it takes.
     pub(crate) fn begin_sync(&mut self, number: INodeNo) -> Result<Duration, Errno> {
         let name = self.name(number);
-        self.before("sync", &[&name])?;
+        self.before_operation("sync", &[&name])?;
         let is_file = self.nodes.file(number).is_ok();
         if self.log.as_mut().is_some_and(|log| is_file && log.fails_sync(&name)) {
             self.record_on(number, Action::FailedSync, &[]);
@@ -292,7 +298,7 @@ impl DiskState {
         }
         self.record_on(number, Action::Sync(scope), &[]);
         let name = self.name(number);
-        self.after("sync", &[&name]);
+        self.after_operation("sync", &[&name]);
         Ok(())
     }
 
@@ -312,7 +318,7 @@ impl DiskState {
 impl DiskState {
     pub(crate) fn attributes(&mut self, number: INodeNo) -> Result<FileAttr, Errno> {
         let Ok(open) = self.nodes.file(number) else {
-            let metadata = fs::symlink_metadata(self.nodes.below(self.nodes.path(number)?));
+            let metadata = fs::symlink_metadata(self.nodes.backing_path(self.nodes.path(number)?));
             return of_metadata(number, &metadata.map_err(errno)?);
         };
         let mut attributes = of_metadata(number, &open.file.metadata().map_err(errno)?)?;
@@ -333,7 +339,7 @@ impl DiskState {
                 open.modified = open.modified.filter(|_| new.modified.is_none());
                 (PathBuf::from(format!("/proc/self/fd/{}", open.file.as_raw_fd())), true)
             }
-            Err(_) => (self.nodes.below(self.nodes.path(number)?), false),
+            Err(_) => (self.nodes.backing_path(self.nodes.path(number)?), false),
         };
         if new.user.is_some() || new.group.is_some() {
             let change = if follows { chown } else { lchown };
@@ -375,17 +381,17 @@ impl DiskState {
     /// Looks up `name` in a directory and counts the kernel's reference to it.
     pub(crate) fn entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
-        let metadata = fs::symlink_metadata(self.nodes.below(&path)).map_err(errno)?;
+        let metadata = fs::symlink_metadata(self.nodes.backing_path(&path)).map_err(errno)?;
         let number = self.nodes.number(&path, metadata.ino());
         let attributes = self.attributes(number)?;
-        self.nodes.refer(number);
+        self.nodes.add_reference(number);
         Ok(attributes)
     }
 
     pub(crate) fn list(&mut self, number: INodeNo) -> Result<Listing, Errno> {
         let path = self.nodes.path(number)?.to_owned();
         let mut listing = Vec::from([".", ".."].map(|name| (number, FileType::Directory, OsString::from(name))));
-        for entry in fs::read_dir(self.nodes.below(&path)).map_err(errno)? {
+        for entry in fs::read_dir(self.nodes.backing_path(&path)).map_err(errno)? {
             let entry = entry.map_err(errno)?;
             if let Some(kind) = entry.file_type().ok().and_then(FileType::from_std) {
                 // On overlay file systems, `readdir` and `stat` may report different inode numbers.
@@ -409,8 +415,8 @@ impl DiskState {
         make: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
-        let below = self.nodes.below(&path);
-        self.before("create", &[&path])?;
+        let below = self.nodes.backing_path(&path);
+        self.before_operation("create", &[&path])?;
         self.injector.on_write(|| true)?;
         make(&below).map_err(errno)?;
         let made = fs::symlink_metadata(&below).map_err(errno)?;
@@ -440,7 +446,7 @@ impl DiskState {
             Some(&path),
             (!made.is_dir()).then_some(NameChange::Created(below)),
         );
-        self.after("create", &[&path]);
+        self.after_operation("create", &[&path]);
         self.entry(parent, name)
     }
 
@@ -455,15 +461,15 @@ impl DiskState {
         }
         let from = self.nodes.path(from.0)?.join(from.1);
         let to = self.nodes.path(to.0)?.join(to.1);
-        let old = self.nodes.below(&from);
-        let new = self.nodes.below(&to);
+        let old = self.nodes.backing_path(&from);
+        let new = self.nodes.backing_path(&to);
         let target = fs::symlink_metadata(&new).ok();
         if flags.contains(RenameFlags::RENAME_NOREPLACE) && target.is_some() {
             return Err(Errno::EEXIST);
         }
-        self.before("rename", &[&to, &from])?;
+        self.before_operation("rename", &[&to, &from])?;
         self.injector.on_write(|| false)?;
-        let replaced = target.as_ref().and_then(|target| self.keep(&new, target));
+        let replaced = target.as_ref().and_then(|target| self.open_before_unlink(&new, target));
         fs::rename(&old, &new).map_err(errno)?;
         self.nodes.remove(&to, target.as_ref().is_none_or(is_last_link));
         self.nodes.rename(&from, &to);
@@ -475,17 +481,17 @@ impl DiskState {
         };
         self.change_names(Some(&from), Some(&to), is_revertible.then_some(revert));
         self.record(&to, Action::Rename(from.clone().into()), &[]);
-        self.after("rename", &[&to, &from]);
+        self.after_operation("rename", &[&to, &from]);
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let path = self.nodes.path(parent)?.join(name);
-        let below = self.nodes.below(&path);
+        let below = self.nodes.backing_path(&path);
         let metadata = fs::symlink_metadata(&below).map_err(errno)?;
-        self.before("delete", &[&path])?;
+        self.before_operation("delete", &[&path])?;
         self.injector.on_write(|| false)?;
-        let deleted = self.keep(&below, &metadata);
+        let deleted = self.open_before_unlink(&below, &metadata);
         let remove = if metadata.is_dir() {
             fs::remove_dir
         } else {
@@ -495,12 +501,12 @@ impl DiskState {
         self.nodes.remove(&path, is_last_link(&metadata));
         self.change_names(Some(&path), None, deleted.map(|file| NameChange::Deleted(below, file)));
         self.record(&path, Action::Delete, &[]);
-        self.after("delete", &[&path]);
+        self.after_operation("delete", &[&path]);
         Ok(())
     }
 
     /// Opens a file that is about to lose its name, if a power failure could bring it back.
-    fn keep(&mut self, below: &Path, metadata: &Metadata) -> Option<File> {
+    fn open_before_unlink(&mut self, below: &Path, metadata: &Metadata) -> Option<File> {
         let is_needed = metadata.is_file() && metadata.nlink() == 1 && !self.is_write_through;
         is_needed.then(|| File::open(below).ok()).flatten()
     }

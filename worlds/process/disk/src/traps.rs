@@ -314,7 +314,7 @@ mod tests {
     proptest! {
         /// A crash point can be repeated with its kind as the glob of a trigger.
         #[test]
-        fn the_kind_of_a_path_matches_it(path in "([a-fx-z0-9_*?\\[\\] é-][a-fx-z0-9._*é-]{0,9}/){0,2}(tmp)?[a-z0-9 *]{1,9}") {
+        fn path_matches_glob_of_its_own_kind(path in "([a-fx-z0-9_*?\\[\\] é-][a-fx-z0-9._*é-]{0,9}/){0,2}(tmp)?[a-z0-9 *]{1,9}") {
             prop_assert!(matches(&kind_of(&path), Path::new(&path)), "{}", kind_of(&path));
         }
     }

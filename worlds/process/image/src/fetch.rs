@@ -19,8 +19,9 @@ pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command)
     let run = |program: &str, arguments: &[&str]| output(program, command(program).args(arguments));
     let id_in = |engine: &str| run(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
     // An engine's image is cached under its id, so a rebuilt image is unpacked again.
-    let from_engine =
-        |engine: &str, id: &str| cached_or(id, cache, |archive| run(engine, &["save", "--output", archive, name]));
+    let from_engine = |engine: &str, id: &str| {
+        cached_or_unpack(id, cache, |archive| run(engine, &["save", "--output", archive, name]))
+    };
 
     if let Some((engine, id)) = ENGINES.iter().find_map(|engine| Some((engine, id_in(engine).ok()?))) {
         return from_engine(engine, &id);
@@ -37,7 +38,7 @@ pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command)
     }
     let source = format!("docker://{name}");
     let copy = |archive: &str| run("skopeo", &["copy", &source, &format!("docker-archive:{archive}")]);
-    cached_or(name, cache, copy).map_err(|error| {
+    cached_or_unpack(name, cache, copy).map_err(|error| {
         io::Error::other(format!(
             "there is no such file, and no program could get an image with this name. Check the name, or save the \
              image to a file with `docker save`.{failures}\n  {error}"
@@ -46,7 +47,7 @@ pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command)
 }
 
 /// Returns the image that is cached under `key`, or else unpacks the archive that `save` writes to the given path.
-fn cached_or(key: &str, cache: &Path, save: impl FnOnce(&str) -> io::Result<String>) -> io::Result<Image> {
+fn cached_or_unpack(key: &str, cache: &Path, save: impl FnOnce(&str) -> io::Result<String>) -> io::Result<Image> {
     let alias = alias(key, cache);
     if let Ok(image) = Image::cached(&alias) {
         return Ok(image);

@@ -117,7 +117,7 @@ impl Config {
 impl Manifest {
     pub(crate) fn read(archive: &Archive) -> io::Result<Self> {
         let DockerManifest { config, layers } = if archive.file("manifest.json").is_ok() {
-            only(json(archive, "manifest.json")?)?
+            single_image(json(archive, "manifest.json")?)?
         } else if archive.file("index.json").is_ok() {
             from_oci(archive)?
         } else {
@@ -159,12 +159,12 @@ fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
         found.manifests.dedup_by(|later, first| {
             later.digest == first.digest || later.platform.is_some() && first.platform.is_some()
         });
-        name = only(found.manifests)?.path();
+        name = single_image(found.manifests)?.path();
     }
     Err(invalid("its indexes are nested too deeply"))
 }
 
-fn only<T>(images: Vec<T>) -> io::Result<T> {
+fn single_image<T>(images: Vec<T>) -> io::Result<T> {
     let count = images.len();
     let ours = architecture();
     let found = <[T; 1]>::try_from(images).map(|[image]| image);

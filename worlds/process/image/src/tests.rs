@@ -255,7 +255,7 @@ fn a_damaged_archive_gives_an_error_or_the_right_files() {
 }
 
 #[test]
-fn a_name_is_fetched_once_by_the_first_program_that_works() {
+fn image_is_fetched_once_by_first_working_tool() {
     let scratch = tempfile::tempdir().unwrap();
     fs::write(scratch.path().join("saved.tar"), saved(&[small_layer()])).unwrap();
     let mock = r#"echo "$0 $1" >>calls

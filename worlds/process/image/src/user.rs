@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_gets_the_groups_and_the_home_that_an_engine_would_give() {
+    fn resolves_groups_and_home_like_container_engine() {
         let passwd = "root:x:0:0::/root:/bin/sh\ndb:x:1000:999::/var/lib/db:/bin/sh\n\nbroken";
         let groups = "root:x:0:\ncerts:x:101:other,db\nwheel:x:10:other";
         for (wanted, expected) in [

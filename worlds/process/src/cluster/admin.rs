@@ -18,7 +18,7 @@ use tribunal_history::{Fault, MemberId, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_workload::Failure;
 
-use super::active::ActiveFaults;
+use super::active_faults::ActiveFaults;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
 use crate::client::{catch_panics, failure};
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_leaves_when_a_majority_of_the_others_is_there() {
+    fn member_may_leave_only_if_majority_of_others_is_up() {
         let now = |others, present| may_remove_member(NodeId(1), others, present) == RemovalPermit::Now;
         assert!(now(1, 1) && now(2, 2) && now(4, 3));
         assert!(!now(2, 1) && !now(4, 2) && !now(1, 0));

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::slow::SlowFaults;
+use super::slow_process::SlowFaults;
 use super::supervisor::Supervisor;
 use super::{fault_error, lock};
 use crate::host::ClockChange;

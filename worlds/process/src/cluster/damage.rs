@@ -193,7 +193,7 @@ fn written_length(file: &File) -> io::Result<u64> {
 }
 
 /// Returns the non-empty files in `data` that match one of the patterns, in order.
-fn matching(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
+fn matching_files(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
     // A link in the data directory may lead to the user's own files.
     let inside = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     let data = glob::Pattern::escape(&data.display().to_string());
@@ -222,7 +222,7 @@ pub(super) fn is_damage(fault: &Fault) -> bool {
 /// Copies the files of running nodes, and waits for the nodes to write more.
 pub(super) async fn copy_files(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
     for &node in nodes {
-        for path in matching(
+        for path in matching_files(
             &supervisor.layout.data(node),
             &supervisor.layout.config.system.files_to_damage(),
         ) {
@@ -259,7 +259,7 @@ pub(super) fn damage(supervisor: &Supervisor, node: NodeId, fault: &Fault) {
 fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(Vec<FileChange>, String), DamageError> {
     let patterns = supervisor.layout.config.system.files_to_damage();
     let data = supervisor.layout.data(node);
-    let mut files = matching(&data, &patterns);
+    let mut files = matching_files(&data, &patterns);
     let number = supervisor.lock().node(node).incarnation.0;
     let stream = Stream {
         purpose: Purpose::Nemesis,
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_wrote_after_the_damage_stays() {
+    fn undo_keeps_writes_made_after_damage() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
         std::fs::write(&path, "old").expect("written");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_that_are_named_and_hold_something_are_damaged() {
+    fn damages_only_matching_nonempty_files() {
         let folder = tempfile::tempdir().expect("a folder");
         let data = folder.path().join("[data]");
         std::fs::create_dir_all(data.join("a/b")).expect("made");
@@ -443,9 +443,9 @@ mod tests {
         }
         std::fs::write(folder.path().join("mine"), "x").expect("written");
         std::os::unix::fs::symlink("..", data.join("outside")).expect("linked");
-        assert!(matching(&data, &["outside/mine".to_owned()]).is_empty());
+        assert!(matching_files(&data, &["outside/mine".to_owned()]).is_empty());
         std::fs::remove_file(data.join("outside")).expect("removed");
-        let found = |pattern: &str| matching(&data, &[pattern.to_owned()]);
+        let found = |pattern: &str| matching_files(&data, &[pattern.to_owned()]);
         assert_eq!(found("a/*.log"), [data.join("a/1.log")]);
         assert_eq!(found("**/*.log"), [data.join("a/1.log"), data.join("a/b/2.log")]);
     }

@@ -9,7 +9,7 @@ use tribunal_disk::{Control, Counts, Faults};
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active::{ActiveFault, ActiveFaults};
+use super::active_faults::{ActiveFault, ActiveFaults};
 use super::node::NodeProcess;
 use super::supervisor::Supervisor;
 use super::wait_until;

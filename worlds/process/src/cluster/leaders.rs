@@ -82,7 +82,7 @@ mod tests {
     }
 
     /// Processes each set of claims for long enough, and returns the recorded ones.
-    fn played(polls: &[&[Claim]]) -> Vec<Claim> {
+    fn recorded_claims(polls: &[&[Claim]]) -> Vec<Claim> {
         let mut leaders = Leaders::default();
         let began = Instant::now();
         let times = (0..).map(|poll| began + CLAIM_DURATION_MIN * poll);
@@ -94,8 +94,8 @@ mod tests {
     }
 
     #[test]
-    fn each_term_is_recorded_once_and_never_an_earlier_one() {
-        let noted = played(&[
+    fn terms_are_recorded_once_in_increasing_order() {
+        let noted = recorded_claims(&[
             &[claim(1, 2)],
             &[claim(1, 2)],
             &[],
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_does_not_stand_is_not_noted() {
+    fn transient_leader_claim_is_not_recorded() {
         let mut leaders = Leaders::default();
         let began = Instant::now();
         for (after_ms, claims, noted) in [
@@ -123,8 +123,8 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_with_the_term_of_its_predecessor_is_the_leader_and_is_recorded_with_its_own_term() {
-        let noted = played(&[&[claim(3, 2)], &[claim(3, 2), claim(1, 2)], &[claim(3, 2), claim(1, 3)]]);
+    fn new_leader_reporting_stale_term_is_recorded_with_its_own_term() {
+        let noted = recorded_claims(&[&[claim(3, 2)], &[claim(3, 2), claim(1, 2)], &[claim(3, 2), claim(1, 3)]]);
         assert_eq!(noted, [claim(3, 2), claim(1, 3)]);
 
         let mut leaders = Leaders::default();

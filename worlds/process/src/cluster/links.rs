@@ -10,7 +10,7 @@ use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
-use super::active::{ActiveFault, ActiveFaults};
+use super::active_faults::{ActiveFault, ActiveFaults};
 use super::layout::Layout;
 use super::{fault_error, lock};
 use crate::children::Process;
@@ -238,7 +238,7 @@ impl ClusterNetwork {
             let path = format!("{connection}; make the nodes use the network");
             self.faults
                 .with(fault, nodes, |active| active.state.bypass = Bypass::Found(path.clone()));
-            return unverified(&path);
+            return unverified_effect(&path);
         }
 
         paths.extend(sockets.iter().map(|path| format!("the Unix socket {}", path.display())));
@@ -261,7 +261,7 @@ impl ClusterNetwork {
             let effect = active.proof(&self.layout, links.proxies());
             // The sockets are read when the cut begins, and again before it counts as proved.
             let needs_check = match &active.state.bypass {
-                Bypass::Found(path) => return unverified(path),
+                Bypass::Found(path) => return unverified_effect(path),
                 Bypass::Unchecked => true,
                 Bypass::NotFound => matches!(effect, Effect::Proved(_)),
             };
@@ -274,7 +274,7 @@ impl ClusterNetwork {
             .spawn_blocking("the scan of sockets", move || bypass::sockets(&processes))
             .await
         else {
-            return unverified("cannot read the sockets of the nodes");
+            return unverified_effect("cannot read the sockets of the nodes");
         };
         let at = &self.layout.addresses;
         let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
@@ -283,7 +283,7 @@ impl ClusterNetwork {
         self.faults.with(fault, nodes, |active| {
             active.state.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found)
         });
-        path.map_or(effect, |path| unverified(&path))
+        path.map_or(effect, |path| unverified_effect(&path))
     }
 }
 
@@ -302,7 +302,7 @@ fn impairment(effect: Option<LinkEffect>) -> Impairment {
     }
 }
 
-fn unverified(path: &str) -> Effect {
+fn unverified_effect(path: &str) -> Effect {
     Effect::NotYet(format!("unverified: {path}"))
 }
 

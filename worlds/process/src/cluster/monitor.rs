@@ -15,7 +15,7 @@ use super::commands::FatalError;
 use super::leaders::{Claim, Leaders};
 use super::lock;
 use super::log_summary::log_summary;
-use super::named::NamedLeaders;
+use super::named_leaders::NamedLeaders;
 use super::node::{Lifecycle, Node, NodeProcess};
 use super::probes::{Probe, ProbeError, Probes};
 use super::status::{self, NodeStatus, StatusError, Statuses};

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_of_a_log_is_its_last_lines_whatever_they_hold() {
+    fn log_tail_returns_last_lines_of_any_content() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         assert_eq!(log_tail(file.path(), 2), "");
         std::fs::write(file.path(), b"one\ntwo\nthr\xffee\n").expect("written");

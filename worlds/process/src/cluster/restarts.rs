@@ -5,7 +5,7 @@ use std::path::Path;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active::ActiveFaults;
+use super::active_faults::ActiveFaults;
 use super::fault_error;
 use super::supervisor::Supervisor;
 

@@ -152,14 +152,14 @@ impl Supervisor {
             .filter_map(|node| self.reap_node(node, is_closed))
             .collect();
         if table.exit_caused_by_disk.is_none() {
-            table.exit_caused_by_disk = exits.iter().find_map(|exit| self.blame_disk(exit.node));
+            table.exit_caused_by_disk = exits.iter().find_map(|exit| self.describe_disk_rejection(exit.node));
         }
         table.exits.extend(exits);
         table
     }
 
     /// Describes the call that the disk has just rejected, if a node has exited right after one.
-    fn blame_disk(&self, node: NodeId) -> Option<String> {
+    fn describe_disk_rejection(&self, node: NodeId) -> Option<String> {
         let calls = self.layout.disk_control(node).rejected_calls();
         let calls = calls.inspect_err(|error| {
             self.harness

@@ -10,7 +10,7 @@ use tribunal_nemesis::{Effect, FaultError, Target, fault_name};
 
 use super::admin::AdminRequests;
 use super::clocks::ClockFaults;
-use super::commanded::{CommandFaults, FaultCommands};
+use super::command_faults::{CommandFaults, FaultCommands};
 use super::damage::{self, is_damage};
 use super::disks::DiskFaults;
 use super::links::is_link_fault;
@@ -18,10 +18,10 @@ use super::members::{MemberChanges, SETTLE_TIMEOUT};
 use super::monitor::Monitor;
 use super::node::{Lifecycle, UnexpectedExit};
 use super::restarts::{RestartFaults, downgrade};
-use super::slow::SlowFaults;
+use super::slow_process::SlowFaults;
 use super::status::NodeStatus;
 use super::supervisor::Supervisor;
-use super::{fault_error, halts};
+use super::{fault_error, kill_and_pause};
 use crate::error::WorldError;
 use crate::network::PRIVATE_FAULTS;
 use crate::system::System;
@@ -223,7 +223,7 @@ impl Target for ClusterTarget {
                 faults.members.start(&self.monitor, fault.kind(), node);
             }
             _ if is_admin_request(fault) => self.requests.start(fault, nodes),
-            _ => return Err(FaultError(impossible(fault))),
+            _ => return Err(FaultError(unsupported_message(fault))),
         }
         Ok(())
     }
@@ -231,7 +231,7 @@ impl Target for ClusterTarget {
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let supervisor = &self.supervisor;
         let faults = &self.faults;
-        if faults.commands.was_overtaken(fault, nodes) {
+        if faults.commands.trigger_fired_during_start(fault, nodes) {
             return Effect::Proved("its command was running when a trigger fired".to_owned());
         }
         if let Some(commands) = FaultCommands::of(&supervisor.layout, fault) {
@@ -240,8 +240,8 @@ impl Target for ClusterTarget {
                 .await;
         }
         match fault {
-            Fault::Kill { .. } => halts::kill_effect(supervisor, nodes).await,
-            Fault::Pause { .. } => halts::pause_effect(supervisor, nodes).await,
+            Fault::Kill { .. } => kill_and_pause::kill_effect(supervisor, nodes).await,
+            Fault::Pause { .. } => kill_and_pause::pause_effect(supervisor, nodes).await,
             Fault::Slow { .. } => faults.slow.effect(fault, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.effect(fault, nodes),
             _ if is_damage(fault) => damage::effect(supervisor, nodes),
@@ -251,7 +251,7 @@ impl Target for ClusterTarget {
             Fault::CutClients { .. } => supervisor.network.client_cuts.effect(nodes),
             _ if self.is_commanded_change(fault) => faults.members.effect(),
             _ if is_admin_request(fault) => self.requests.effect(fault, nodes),
-            _ => Effect::NotYet(impossible(fault)),
+            _ => Effect::NotYet(unsupported_message(fault)),
         }
     }
 
@@ -294,7 +294,7 @@ impl Target for ClusterTarget {
             }
             _ if self.is_commanded_change(fault) => faults.members.abandon(),
             _ if is_admin_request(fault) => self.requests.stop(fault, nodes),
-            _ => return Err(FaultError(impossible(fault))),
+            _ => return Err(FaultError(unsupported_message(fault))),
         }
         Ok(())
     }
@@ -330,7 +330,7 @@ impl Target for ClusterTarget {
     }
 }
 
-fn impossible(fault: &Fault) -> String {
+fn unsupported_message(fault: &Fault) -> String {
     format!("{} is not possible with processes", fault.kind())
 }
 

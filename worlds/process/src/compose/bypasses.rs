@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_node_shares_with_a_writer_is_a_bypass() {
+    fn shared_mount_is_a_bypass_only_with_a_writer() {
         let mount = |source, is_read_only| json!({"type": "volume", "source": source, "target": format!("/{source}"), "read_only": is_read_only});
         let config = json!({"services": {
             "a": {"volumes": [mount("own", false), mount("sockets", true), mount("certs", true)]},

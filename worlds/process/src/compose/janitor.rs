@@ -174,7 +174,7 @@ fn remove(engine: &Engine, owner: &str) -> Result<(), EngineError> {
 /// Removes the objects of runs whose process has exited, and returns the number of these runs.
 pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, ComposeError> {
     let observer = Owner::current()?;
-    let mut labels = marked(engine.kind);
+    let mut labels = owners_with_marker(engine.kind);
     for (kind, flags, _) in KINDS {
         let ids = list(engine, (kind, flags), LABEL)?;
         let field = if kind == "container" {
@@ -195,7 +195,7 @@ pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, ComposeError> {
 }
 
 /// Returns the owners that have a marker.
-fn marked(engine: EngineKind) -> BTreeSet<String> {
+fn owners_with_marker(engine: EngineKind) -> BTreeSet<String> {
     let entries = marker(engine, "").and_then(|directory| fs::read_dir(directory).ok());
     let entries = entries.into_iter().flatten().flatten();
     entries
@@ -209,7 +209,7 @@ fn marked(engine: EngineKind) -> BTreeSet<String> {
 /// Returns the reason if there are such runs and the engine is not available, or does not remove something.
 pub fn remove_leftovers(kind: EngineKind, helper: &Path) -> Result<usize, String> {
     let observer = Owner::current().map_err(|error| error.to_string())?;
-    if !marked(kind)
+    if !owners_with_marker(kind)
         .iter()
         .filter_map(|label| Owner::parse(label))
         .any(|owner| owner.is_gone(&observer))
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_owner_that_is_known_to_have_exited_is_gone() {
+    fn owner_is_gone_only_after_confirmed_exit() {
         let own = Owner::current().expect("we run");
         assert_eq!(Owner::parse(&own.to_string()), Some(own.clone()));
         assert_eq!(Owner::parse("somebody else"), None);

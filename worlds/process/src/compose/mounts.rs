@@ -188,7 +188,7 @@ impl Bind<'_> {
     }
 
     /// Returns the mode that the container path suggests for a directory with contents.
-    fn guess(&self) -> Option<MountMode> {
+    fn guess_mode(&self) -> Option<MountMode> {
         let has_word = |words: &[&str]| self.target.split(['/', '-', '_', '.']).any(|it| words.contains(&it));
         let is_data = has_word(&DATA_WORDS) || self.target.starts_with("/var/lib/");
         match (has_word(&CONFIGURATION_WORDS), is_data) {
@@ -232,7 +232,7 @@ fn choose_mode(
     if metadata.is_file() || fs::read_dir(&host_path).is_ok_and(|mut entries| entries.next().is_none()) {
         return Ok(MountMode::Copy);
     }
-    let mut guesses = group.iter().filter_map(Bind::guess);
+    let mut guesses = group.iter().filter_map(Bind::guess_mode);
     let agreed = guesses.next().filter(|first| guesses.all(|other| other == *first));
     agreed.ok_or(MountError::Ambiguous {
         service,
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_file_decides_what_is_unclear() {
+    fn system_file_sets_mode_of_ambiguous_mounts() {
         let project = project();
         for (mount, target, mode, expected) in [
             (".:/app", "/app", MountMode::Copy, "4 entries"),
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_containers_of_the_project_can_be_used() {
+    fn rejects_containers_outside_project() {
         let check = |from| reject_foreign_containers(&json!({"services": {"reset": {"volumes_from": [from]}}}));
         assert!(check("db").is_ok());
         assert!(check("container:mine").is_err_and(|error| error.to_string().contains("remove `volumes_from`")));

@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_the_file_are_kept_and_not_assigned_again() {
+    fn static_addresses_are_kept_and_not_reassigned() {
         let mut config = config();
         config["networks"]["default"]["ipam"] = json!({"config": [{"subnet": "172.30.0.0/16"}]});
         config["services"]["b"]["networks"]["default"] = json!({"ipv4_address": "172.30.255.254"});

@@ -162,7 +162,7 @@ impl DeclaredClient {
     pub(crate) async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
         let node = self.node;
         let connection = self.take_connection(node, Instant::now() + within).await?;
-        self.idle().insert(node, connection);
+        self.idle_connections().insert(node, connection);
         Ok(())
     }
 
@@ -257,12 +257,13 @@ impl DeclaredClient {
         let exchanged = timeout_at(deadline, exchange).await.map_err(|_| Failure::Deadline)?;
 
         let (response, connection) = exchanged.map_err(|error| Failure::Broken(error.to_string()))?;
-        self.idle().extend(connection.map(|connection| (node, connection)));
+        self.idle_connections()
+            .extend(connection.map(|connection| (node, connection)));
         Ok(response)
     }
 
     async fn take_connection(&mut self, node: NodeId, deadline: Instant) -> Result<Connection, Failure> {
-        if let Some(connection) = self.idle().remove(&node).and_then(Connection::if_usable) {
+        if let Some(connection) = self.idle_connections().remove(&node).and_then(Connection::if_usable) {
             return Ok(connection);
         }
         match timeout_at(deadline, self.cluster.connect(node)).await {
@@ -274,7 +275,7 @@ impl DeclaredClient {
         }
     }
 
-    fn idle(&mut self) -> &mut BTreeMap<NodeId, Connection> {
+    fn idle_connections(&mut self) -> &mut BTreeMap<NodeId, Connection> {
         self.idle.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -120,7 +120,7 @@ impl Connection {
     }
 
     /// Returns the reason why the connection ended, if it did so before it was closed.
-    pub(crate) fn loss(&self) -> Option<String> {
+    pub(crate) fn disconnect_reason(&self) -> Option<String> {
         self.lock().loss.clone()
     }
 
@@ -234,7 +234,7 @@ impl Connection {
                     _ if state.orders.is_none() => return,
                     Ok(length) if connection.frames.load(Ordering::Relaxed) < FRAMES_MAX => {
                         connection.frames.fetch_add(1, Ordering::Relaxed);
-                        state.post(0, Order::Frame(frame[..length].to_vec()));
+                        state.enqueue(0, Order::Frame(frame[..length].to_vec()));
                     }
                     Err(error) if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                         return state.report(format_args!("cannot read from the tunnel: {error}"));
@@ -281,7 +281,7 @@ impl Connection {
         state.last_id += 1;
         let id = state.last_id;
         if state.orders.is_some() {
-            state.post(id, order);
+            state.enqueue(id, order);
             state.listeners.insert(id, listener);
         } else {
             listener(Reply::Failed(
@@ -294,7 +294,7 @@ impl Connection {
     fn signal(&self, job: Id, signal: Signal) {
         let mut state = self.lock();
         state.flush();
-        state.post(0, Order::Signal(job, signal as i32));
+        state.enqueue(0, Order::Signal(job, signal as i32));
     }
 
     fn receive(&self, output: impl Read) {
@@ -354,14 +354,14 @@ impl ConnectionState {
     /// Sends the changes to the controls of the disk, and so asks for those on the other side.
     fn flush(&mut self) {
         match self.mirror.as_mut().map(Mirror::read_changes) {
-            Some(Ok(changes)) => self.post(0, Order::Mirror(changes)),
+            Some(Ok(changes)) => self.enqueue(0, Order::Mirror(changes)),
             Some(Err(error)) => self.report(error),
             None => {}
         }
     }
 
     /// Queues an order, unless the connection has ended.
-    fn post(&self, id: Id, order: Order) {
+    fn enqueue(&self, id: Id, order: Order) {
         if let Some(orders) = &self.orders {
             // If the writer has ended, the reader is about to, and then fails all listeners.
             let _ = orders.send((id, order));

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_connections_other_ports_and_udp_are_paths_around_a_cut() {
+    fn detects_partition_bypass_by_direct_connection_other_port_or_udp() {
         for (more, expected) in [
             (
                 socket(2, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),

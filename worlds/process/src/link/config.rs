@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_effects_on_one_link_the_worse_counts() {
+    fn worse_of_two_link_effects_applies() {
         let mut config = LinkConfig::default();
         for percent in [20, 5] {
             assert!(config.add(LinkEffect::Loss { percent }));

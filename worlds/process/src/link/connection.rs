@@ -48,7 +48,7 @@ async fn carry(
     let table = &state.table;
     let mut rules = table.watch();
     if is_cut(&mut rules, out) || is_cut(&mut rules, back) {
-        hang(table, rules, out, back, dialler).await;
+        hang_until_healed(table, rules, out, back, dialler).await;
         return;
     }
     if [out, back].iter().any(|route| route.config(&rules.borrow()).refuses) {
@@ -83,7 +83,13 @@ async fn connect(forward: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// Leaves a new connection hanging, neither forwarded nor refused, until both directions are healed.
-async fn hang(table: &LinkTable, mut rules: RulesReceiver, out: Route, back: Route, mut dialler: TcpStream) {
+async fn hang_until_healed(
+    table: &LinkTable,
+    mut rules: RulesReceiver,
+    out: Route,
+    back: Route,
+    mut dialler: TcpStream,
+) {
     let routes: BTreeSet<Route> = [out, back].into();
     for route in routes {
         if is_cut(&mut rules, route) {

@@ -85,7 +85,7 @@ impl<'a> DelayedStream<'a> {
             if self.segments.is_empty() && config.is_healthy() {
                 return Ok(false);
             }
-            let due = self.due(config);
+            let due = self.next_delivery(config);
             tokio::select! {
                 biased;
                 changed = self.rules.changed() => if changed.is_err() {
@@ -97,7 +97,7 @@ impl<'a> DelayedStream<'a> {
                     Ok(length) => self.take(&buffer[..length], config),
                     Err(_) => return Err(ConnectionReset),
                 },
-                sent = deliver(self.segments.front(), due, writer) => self.sent(sent?),
+                sent = deliver(self.segments.front(), due, writer) => self.mark_sent(sent?),
             }
         }
     }
@@ -128,12 +128,12 @@ impl<'a> DelayedStream<'a> {
 
     /// Returns when the first parcel arrives: at once if the link is no longer degraded, never while the link holds
     /// everything.
-    fn due(&self, config: LinkConfig) -> Option<Instant> {
+    fn next_delivery(&self, config: LinkConfig) -> Option<Instant> {
         let first = self.segments.front().filter(|_| !config.holds)?;
         Some(if config.is_healthy() { Instant::now() } else { first.due })
     }
 
-    fn sent(&mut self, length: usize) {
+    fn mark_sent(&mut self, length: usize) {
         self.length -= length;
         if let Some(first) = self.segments.front_mut() {
             first.sent += length;

@@ -156,7 +156,7 @@ mod tests {
     const N: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
     #[test]
-    fn a_cut_is_directed() {
+    fn link_cut_is_one_way() {
         let table = LinkTable::default();
         table.cut(&[(N[0], N[1])]);
         let rules = table.watch();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_begin_anew_with_each_cut_and_stay_after_its_heal() {
+    fn counters_reset_on_cut_and_survive_heal() {
         let table = LinkTable::default();
         let link = (N[0], N[1]);
         let route = Route::Link(link);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_intact_value_turns_back_into_its_number() {
+    fn unpad_accepts_only_intact_values() {
         let padding = Padding(5_000);
         let mut sizes = Vec::new();
         for number in 1..40_u64 {

@@ -72,7 +72,7 @@ async fn serve(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>,
     let mut connections = JoinSet::new();
     while let Some((stream, _)) = accept(&listener, FORWARDER).await {
         while connections.try_join_next().is_some() {}
-        connections.spawn(Harness::current().supervised(FORWARDER, carry(stream, network.clone(), to)));
+        connections.spawn(Harness::current().supervised(FORWARDER, relay_connection(stream, network.clone(), to)));
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) async fn accept(listener: &tokio::net::TcpListener, name: &str) -> Op
     }
 }
 
-async fn carry(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: NodeId) {
+async fn relay_connection(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: NodeId) {
     let carried = async {
         let mut inside = PrivateNetwork::connect(&network, Site::Clients, to).await?;
         inside.set_nodelay(true)?;

@@ -19,7 +19,7 @@ const SAMPLES: usize = 50;
 /// Returns the sockets on which a node listens, and which another node can reach. Each node must have a network
 /// namespace of its own. Sockets under `run_dir` are left out, because each node is told only its own directory there.
 pub(crate) fn shared(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTreeSet<PathBuf> {
-    let views: Vec<PathBuf> = nodes.values().filter_map(view).collect();
+    let views: Vec<PathBuf> = nodes.values().filter_map(proc_directory).collect();
     let mut shared = BTreeSet::new();
     for own in &views {
         // A node that has exited has no sockets.
@@ -45,7 +45,11 @@ pub(crate) fn connection(
     pairs: &[(NodeId, NodeId)],
 ) -> Option<String> {
     shared.first()?;
-    let views = BTreeMap::from_iter(nodes.iter().filter_map(|(node, root)| Some((*node, view(root)?))));
+    let views = BTreeMap::from_iter(
+        nodes
+            .iter()
+            .filter_map(|(node, root)| Some((*node, proc_directory(root)?))),
+    );
 
     (0..SAMPLES).find_map(|_| {
         std::thread::sleep(Duration::from_millis(1));
@@ -79,7 +83,7 @@ pub(crate) fn connection(
 }
 
 /// Returns the directory in `/proc` of a node's last descendant, which has the mounts of the node's program.
-fn view(root: &Process) -> Option<PathBuf> {
+fn proc_directory(root: &Process) -> Option<PathBuf> {
     let state = root.descendants().last().unwrap_or(root).state()?;
     Some(format!("/proc/{}", state.pid).into())
 }

@@ -142,7 +142,7 @@ impl Session {
     }
 
     fn close(&self) {
-        let is_lost = self.connection.loss().is_some();
+        let is_lost = self.connection.disconnect_reason().is_some();
         self.connection.close();
         let mut ssh = self.ssh.lock().unwrap_or_else(PoisonError::into_inner);
         let deadline = Instant::now() + EXIT_TIMEOUT;

@@ -203,7 +203,7 @@ impl Shipped {
 
     /// Returns true if one of these options accepts any text, and so may name a program.
     pub(super) fn may_name_program(&self, options: &str) -> bool {
-        !super::file::options::are_choices(self.text, split_version(options).1)
+        !super::file::options::sets_only_listed_values(self.text, split_version(options).1)
     }
 
     /// Unpacks the system and loads its file with these options.
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_a_short_and_valid_file() {
+    fn shipped_system_files_are_short_and_valid() {
         for shipped in Shipped::ALL {
             let path = Path::new(shipped.name);
             let file = SystemFile::parse(path, Path::new("/x/store.toml"), &shipped.text());

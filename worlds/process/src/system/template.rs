@@ -43,6 +43,23 @@ pub const PLACEHOLDERS: [(&str, &str); 16] = [
     ("peers", "the {link} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
 ];
 
+/// An error in a command or a text with placeholders.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error("expected a command, such as \"python3 server.py --data {{data}}\"")]
+    EmptyCommand,
+    #[error("{}", unknown("placeholder", placeholder, known.iter().map(String::as_str)))]
+    UnknownPlaceholder { placeholder: String, known: Vec<String> },
+    #[error("a list cannot contain another list; use one list")]
+    NestedList,
+    #[error("the list {0:?} is not closed; add a `}}`, and quote the list if it is in a command and contains a space")]
+    UnclosedList(String),
+    #[error("@client works only in ready, leader, holds and setup; name a program")]
+    ClientNotAllowed,
+    #[error("@client takes no arguments; add them to the `command` of [client]")]
+    ClientWithArguments,
+}
+
 /// Returns whether `name` is a placeholder: one of [`PLACEHOLDERS`], `index`, or that of a node, such as `n2_host`.
 fn is_known(name: &str) -> bool {
     let node = name.strip_suffix("_host").or(name.strip_suffix("_client"));
@@ -53,11 +70,11 @@ fn is_known(name: &str) -> bool {
 }
 
 /// Returns an error if `text` has an unknown or malformed placeholder.
-pub(super) fn check(text: &str) -> Result<(), String> {
+pub(super) fn check(text: &str) -> Result<(), TemplateError> {
     check_parts(text, false)
 }
 
-fn check_parts(text: &str, is_in_list: bool) -> Result<(), String> {
+fn check_parts(text: &str, is_in_list: bool) -> Result<(), TemplateError> {
     parts(text).into_iter().try_for_each(|part| match part {
         Part::Placeholder(name) if !is_known(name) => {
             let names = PLACEHOLDERS.iter().map(|(known, _)| *known).chain([
@@ -69,19 +86,15 @@ fn check_parts(text: &str, is_in_list: bool) -> Result<(), String> {
                 "n1_client",
             ]);
             let known: Vec<String> = names.map(|name| format!("{{{name}}}")).collect();
-            Err(unknown(
-                "placeholder",
-                &format!("{{{name}}}"),
-                known.iter().map(String::as_str),
-            ))
+            Err(TemplateError::UnknownPlaceholder {
+                placeholder: format!("{{{name}}}"),
+                known,
+            })
         }
         Part::Text(_) | Part::Placeholder(_) => Ok(()),
-        Part::List(_) if is_in_list => Err("a list cannot contain another list; use one list".to_owned()),
+        Part::List(_) if is_in_list => Err(TemplateError::NestedList),
         Part::List(list) => check_parts(list.item, true),
-        Part::Unclosed(rest) => Err(format!(
-            "the list {:?} is not closed; add a `}}`, and quote the list if it is in a command and contains a space",
-            rest.chars().take(40).collect::<String>()
-        )),
+        Part::Unclosed(rest) => Err(TemplateError::UnclosedList(rest.chars().take(40).collect())),
     })
 }
 
@@ -90,9 +103,9 @@ impl Template {
     ///
     /// # Errors
     /// Returns an error if it is empty, or has an unknown placeholder.
-    pub(super) fn new(words: Vec<String>) -> Result<Self, String> {
+    pub(super) fn new(words: Vec<String>) -> Result<Self, TemplateError> {
         if words.first().is_none_or(String::is_empty) {
-            return Err("expected a command, such as \"python3 server.py --data {data}\"".to_owned());
+            return Err(TemplateError::EmptyCommand);
         }
         words.iter().try_for_each(|word| check(word))?;
         Ok(Self(words))
@@ -302,7 +315,7 @@ mod tests {
             assert!(!values().fill(&format!("{{{name}}}")).is_empty(), "{name}");
             assert_eq!(check(&format!("x{{{name}}}")), Ok(()));
         }
-        let error = check("{name} {nmae}").expect_err("there is none");
+        let error = check("{name} {nmae}").expect_err("there is none").to_string();
         assert!(
             error.starts_with("unknown placeholder \"{nmae}\"; did you mean \"{name}\"?"),
             "{error}"

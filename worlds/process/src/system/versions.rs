@@ -7,7 +7,6 @@
 
 pub(super) mod releases;
 
-use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,6 +39,23 @@ pub fn version(text: &str) -> Option<&str> {
 pub fn is_at_least(version: &str, [major, minor]: [u32; 2]) -> bool {
     let mut parts = version.split('.').map_while(|part| part.parse::<u32>().ok());
     (parts.next(), parts.next()) >= (Some(major), Some(minor))
+}
+
+/// The reason why a version of etcd could not be built.
+#[derive(Debug, thiserror::Error)]
+enum BuildError {
+    #[error("{} cannot be written; is the disk full?", .0.display())]
+    Unwritable(PathBuf),
+    #[error("Go cannot be started: {0}")]
+    Spawn(io::Error),
+    #[error("this Go is too old for it: {0}; install a newer one (https://go.dev/dl)")]
+    GoTooOld(String),
+    #[error("there is no such version")]
+    UnknownVersion,
+    #[error("there is no such version; there are: {}", .0.join(", "))]
+    UnknownVersionWithAlternatives(Vec<String>),
+    #[error("it does not build; the end of {}:{tail}", log.display())]
+    Failed { log: PathBuf, tail: String },
 }
 
 /// The cache of versions, and the tools to build them.
@@ -131,7 +147,7 @@ impl Versions {
         eprintln!("building etcd {version} with Go, once; this takes a few minutes");
         let built = self.build(version, &folder, &build);
         drop(held);
-        built.map_err(failed)?;
+        built.map_err(|error| failed(error.to_string()))?;
         Ok(binary)
     }
 
@@ -145,10 +161,10 @@ impl Versions {
         status.is_ok_and(|status| status.success())
     }
 
-    /// Builds a version; the error is human-readable.
-    fn build(&self, version: &str, folder: &Path, build: &Path) -> Result<(), String> {
+    /// Builds a version.
+    fn build(&self, version: &str, folder: &Path, build: &Path) -> Result<(), BuildError> {
         let log = folder.join("log");
-        let cannot = |what: &Path| format!("{} cannot be written; is the disk full?", what.display());
+        let unwritable = |path: &Path| BuildError::Unwritable(path.to_owned());
         let files = [
             ("go.mod", "module build\n\ngo 1.21\n".to_owned()),
             (
@@ -157,11 +173,11 @@ impl Versions {
             ),
         ];
         for (name, text) in files {
-            fs::write(build.join(name), text).map_err(|_| cannot(build))?;
+            fs::write(build.join(name), text).map_err(|_| unwritable(build))?;
         }
         // The requirements of an earlier attempt would pin other versions.
         let _ = fs::remove_file(build.join("go.sum"));
-        let output = File::create(&log).map_err(|_| cannot(&log))?;
+        let output = File::create(&log).map_err(|_| unwritable(&log))?;
         let module = format!("{MODULE}@v{version}");
         let partial = folder.join("etcd.partial");
         let target = partial.display().to_string();
@@ -170,14 +186,11 @@ impl Versions {
             &["build", "-trimpath", "-o", target.as_str(), MODULE],
         ] {
             let status = self.run(arguments, build, &output);
-            if !status
-                .map_err(|error| format!("Go cannot be started: {error}"))?
-                .success()
-            {
-                return Err(self.explained(version, build, &log));
+            if !status.map_err(BuildError::Spawn)?.success() {
+                return Err(self.explain_build_failure(version, build, &log));
             }
         }
-        fs::rename(&partial, folder.join("etcd")).map_err(|_| cannot(folder))
+        fs::rename(&partial, folder.join("etcd")).map_err(|_| unwritable(folder))
     }
 
     /// Returns a command for a build tool that ends when Tribunal does.
@@ -203,36 +216,35 @@ impl Versions {
     }
 
     /// Returns an explanation of Go's error, with a remedy.
-    fn explained(&self, version: &str, build: &Path, log: &Path) -> String {
+    fn explain_build_failure(&self, version: &str, build: &Path, log: &Path) -> BuildError {
         let said = fs::read_to_string(log).unwrap_or_default();
         let line = |what: &str| said.lines().find(|line| line.contains(what)).map(str::trim);
         if let Some(line) = line("requires go >=") {
-            return format!("this Go is too old for it: {line}; install a newer one (https://go.dev/dl)");
+            return BuildError::GoTooOld(line.to_owned());
         }
         if line("unknown revision")
             .or(line("invalid version"))
             .or(line("404 Not Found"))
             .is_some()
         {
-            let near = self.near(version, build);
+            let near = self.nearby_versions(version, build);
             return if near.is_empty() {
-                "there is no such version".to_owned()
+                BuildError::UnknownVersion
             } else {
-                format!("there is no such version; there are: {}", near.join(", "))
+                BuildError::UnknownVersionWithAlternatives(near)
             };
         }
         let lines: Vec<&str> = said.lines().collect();
-        let mut text = format!("it does not build; the end of {}:", log.display());
-        for line in &lines[lines.len().saturating_sub(TAIL_LINES)..] {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "\n  {line}");
+        let tail = &lines[lines.len().saturating_sub(TAIL_LINES)..];
+        BuildError::Failed {
+            log: log.to_owned(),
+            tail: tail.iter().flat_map(|line| ["\n  ", *line]).collect(),
         }
-        text
     }
 
     /// Returns the latest published versions with the same major and minor number, in ascending order; if there are
     /// none, the latest of all.
-    fn near(&self, version: &str, build: &Path) -> Vec<String> {
+    fn nearby_versions(&self, version: &str, build: &Path) -> Vec<String> {
         let output = Command::new(&self.go)
             .args(["list", "-m", "-versions", MODULE])
             .current_dir(build)
@@ -261,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_numbers_are_told_from_names() {
+    fn distinguishes_version_numbers_from_names() {
         assert_eq!(version("3.6.17"), Some("3.6.17"));
         assert_eq!(version("v3.5.0"), Some("3.5.0"));
         for other in [
@@ -298,7 +310,7 @@ mod tests {
         }
     }
 
-    fn refused(script: &str, version: &str) -> String {
+    fn build_error(script: &str, version: &str) -> String {
         let folder = tempfile::tempdir().expect("a folder");
         let versions = with_go(folder.path(), script);
         let error = versions.get(version).expect_err("it is not available").to_string();
@@ -307,29 +319,29 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_named_with_its_remedy() {
-        let error = refused("exit 0", "3.4.23");
+    fn unavailable_version_error_suggests_fix() {
+        let error = build_error("exit 0", "3.4.23");
         assert!(error.contains("only 3.5.0 and later can be built"), "{error}");
-        let error = refused("exit 1", "3.6.17");
+        let error = build_error("exit 1", "3.6.17");
         assert!(error.contains("install Go (https://go.dev/dl)"), "{error}");
         let unknown = r#"case $1 in
             version) ;;
             list) echo "go.etcd.io/etcd/server/v3 v3.5.9 v3.6.0-rc.0 v3.6.16 v3.6.17" ;;
             *) echo "go: go.etcd.io/etcd/server/v3@v3.6.99: invalid version: unknown revision server/v3.6.99" >&2; exit 1 ;;
         esac"#;
-        let error = refused(unknown, "3.6.99");
+        let error = build_error(unknown, "3.6.99");
         assert!(
             error.ends_with("there is no such version; there are: 3.6.16, 3.6.17"),
             "{error}"
         );
         let old = r#"[ "$1" = version ] || { echo "go: x requires go >= 1.26.0 (running go 1.21.0; GOTOOLCHAIN=local)"; exit 1; }"#;
-        let error = refused(old, "3.7.4");
+        let error = build_error(old, "3.7.4");
         assert!(
             error.contains("this Go is too old for it: go: x requires go >= 1.26.0"),
             "{error}"
         );
         let broken = r#"case $1 in version | get) ;; *) echo "x.go:1: syntax error"; exit 1 ;; esac"#;
-        let error = refused(broken, "3.7.4");
+        let error = build_error(broken, "3.7.4");
         assert!(
             error.contains("it does not build") && error.contains("x.go:1: syntax error"),
             "{error}"
@@ -337,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_built_is_there_the_next_time() {
+    fn built_version_is_cached() {
         let folder = tempfile::tempdir().expect("a folder");
         // The arguments are `go build -trimpath -o FILE`.
         let versions = with_go(folder.path(), r#"[ "$1" != build ] || echo built >"$4""#);

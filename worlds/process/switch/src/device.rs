@@ -9,7 +9,7 @@ use nix::sched::{CloneFlags, setns};
 use tappers::Interface;
 use tappers::linux::{Tap, Tun};
 
-use crate::error::{During as _, SetupError, Step};
+use crate::error::{SetupError, Step, StepContext as _};
 use crate::packet::{Framing, mac};
 use crate::{broadcast, netlink};
 

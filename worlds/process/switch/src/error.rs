@@ -157,11 +157,11 @@ impl Machine {
 }
 
 /// Attributes an error to a step.
-pub(crate) trait During<T> {
+pub(crate) trait StepContext<T> {
     fn during(self, step: Step) -> Result<T, SetupError>;
 }
 
-impl<T, E: Into<io::Error>> During<T> for Result<T, E> {
+impl<T, E: Into<io::Error>> StepContext<T> for Result<T, E> {
     fn during(self, step: Step) -> Result<T, SetupError> {
         self.map_err(|cause| SetupError::new(step, cause))
     }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_known_obstacle_has_its_remedy() {
+    fn known_setup_errors_suggest_fix() {
         let plain = Machine::default();
         let ubuntu = Machine {
             apparmor_restricts: true,

@@ -79,7 +79,7 @@ impl Rule {
         self.rng.random_range(0..100) < percent
     }
 
-    fn between(&mut self, least: Duration, most: Duration) -> Duration {
+    fn random_duration(&mut self, least: Duration, most: Duration) -> Duration {
         least + most.saturating_sub(least).mul_f64(self.rng.random())
     }
 
@@ -201,9 +201,9 @@ impl ImpairedLink {
                 Impairment::Throttle(rate) => {
                     sending = sending.max(Duration::from_secs_f64(packet.bytes.len() as f64 / rate.max(1) as f64));
                 }
-                Impairment::Delay(least, most) => delay = delay.max(rule.between(least, most)),
+                Impairment::Delay(least, most) => delay = delay.max(rule.random_duration(least, most)),
                 Impairment::Reorder(percent, most) if rule.draws(percent) => {
-                    detour = detour.max(rule.between(Duration::ZERO, most));
+                    detour = detour.max(rule.random_duration(Duration::ZERO, most));
                 }
                 Impairment::Duplicate(percent) if rule.draws(percent) => copies = 2,
                 _ => continue,

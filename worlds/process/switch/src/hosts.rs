@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::device::Device;
-use crate::error::{During as _, SetupError, Step};
+use crate::error::{SetupError, Step, StepContext as _};
 use crate::netlink;
 use crate::packet::Framing;
 

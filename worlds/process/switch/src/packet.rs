@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoded_segment_is_parsed_again() {
+    fn tcp_segment_round_trips() {
         for framing in [Framing::Ethernet, Framing::Ip] {
             let bytes = &SEGMENT.encode(framing);
             let packet = Packet { framing, bytes };

@@ -18,7 +18,7 @@ use tribunal_store::consensus::Node;
 use tribunal_store::service::{WatchService, WatchSettings};
 use tribunal_workload::{Failure, WatchStream};
 
-use super::{local, refused};
+use super::{api_failure, decode_failure};
 use crate::wire;
 
 /// The name of the method that opens a watch stream.
@@ -42,9 +42,9 @@ impl WatchStream for SimWatches {
         match wire::decode_answer(bytes) {
             Some(Ok(message)) => WatchResponse::decode(message)
                 .map(Some)
-                .map_err(|error| local(format!("failed to decode Protobuf message: {error}"))),
-            Some(Err(error)) => Err(refused(error)),
-            None => Err(local("protocol error: cannot read the response".to_owned())),
+                .map_err(|error| decode_failure(format!("failed to decode Protobuf message: {error}"))),
+            Some(Err(error)) => Err(api_failure(error)),
+            None => Err(decode_failure("protocol error: cannot read the response".to_owned())),
         }
     }
 }

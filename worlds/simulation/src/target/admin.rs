@@ -147,7 +147,7 @@ impl AdminApi for SimAdmin {
         self.simulator.add_member(member, node);
         let settings = self
             .cluster
-            .joining(node, member, self.membership.members().into_keys());
+            .joining_settings(node, member, self.membership.members().into_keys());
         self.lifecycles.join(node, settings);
         Ok(())
     }

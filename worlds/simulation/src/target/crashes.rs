@@ -5,7 +5,7 @@ use tribunal_nemesis::{Effect, FaultError};
 use tribunal_simulation::Crash;
 use tribunal_store::points;
 
-use super::{ActiveFault, SimTarget, names, reached_some};
+use super::{ActiveFault, SimTarget, names, require_any_reached};
 
 fn of(outage: Outage) -> Crash {
     match outage {
@@ -26,7 +26,7 @@ impl SimTarget {
         for &node in nodes {
             reached |= self.lifecycles.crash(node, crash, what);
         }
-        reached_some(reached, nodes)
+        require_any_reached(reached, nodes)
     }
 
     pub(super) fn crash(&mut self, nodes: &[NodeId], outage: Outage, moment: &Moment) -> Result<(), FaultError> {
@@ -65,7 +65,7 @@ impl SimTarget {
                 }
             }
         }
-        reached_some(reached, nodes)
+        require_any_reached(reached, nodes)
     }
 
     /// Cuts the power and restores it, so that the nodes reach the points of recovery with a disk that needs it.
@@ -90,7 +90,7 @@ impl SimTarget {
                 ..
             }
         );
-        let still_waits = |node: NodeId| is_at_point && self.lifecycles.expects(node);
+        let still_waits = |node: NodeId| is_at_point && self.lifecycles.has_armed_crash(node);
         let is_down = |node: &&NodeId| !self.simulator.is_up(**node) && !still_waits(**node);
         let down: Vec<NodeId> = active.nodes.iter().filter(is_down).copied().collect();
         let is_enough = match &active.fault {
@@ -116,7 +116,7 @@ impl SimTarget {
         for &node in nodes {
             // Another fault may have armed the crash again. That fault then has no effect, and its proof will say so.
             if self.simulator.disarm(node) {
-                self.lifecycles.expect_no_more(node);
+                self.lifecycles.clear_expected_crash(node);
             }
         }
         self.restart(nodes);

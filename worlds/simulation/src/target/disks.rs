@@ -13,7 +13,7 @@ use tribunal_simulation::{Crash, Delay, DiskCounters, DiskSettings, World as Sim
 use super::{ActiveFault, SimTarget};
 
 /// Returns whether a node may exit by itself because of this fault; it is then started again when the fault ends.
-pub(super) fn may_end_a_node(effect: DiskEffect) -> bool {
+pub(super) fn may_stop_node(effect: DiskEffect) -> bool {
     match effect {
         DiskEffect::SlowSync { .. } => false,
         DiskEffect::SyncError { .. }
@@ -26,7 +26,7 @@ pub(super) fn may_end_a_node(effect: DiskEffect) -> bool {
 }
 
 /// Returns the disk settings of a node under the faults in force.
-pub(super) fn wanted(usual: DiskSettings, node: NodeId, in_force: &[ActiveFault]) -> DiskSettings {
+pub(super) fn settings_under_faults(usual: DiskSettings, node: NodeId, in_force: &[ActiveFault]) -> DiskSettings {
     let mut settings = usual;
     for active in in_force.iter().filter(|active| active.nodes.contains(&node)) {
         let Fault::Disk { effect, .. } = active.fault else {
@@ -39,9 +39,9 @@ pub(super) fn wanted(usual: DiskSettings, node: NodeId, in_force: &[ActiveFault]
                     settings.sync = slow;
                 }
             }
-            DiskEffect::SyncError { percent } => settings.sync_errors = settings.sync_errors.max(share(percent)),
-            DiskEffect::WriteError { percent } => settings.write_errors = settings.write_errors.max(share(percent)),
-            DiskEffect::LyingSync { percent } => settings.lying_syncs = settings.lying_syncs.max(share(percent)),
+            DiskEffect::SyncError { percent } => settings.sync_errors = settings.sync_errors.max(fraction(percent)),
+            DiskEffect::WriteError { percent } => settings.write_errors = settings.write_errors.max(fraction(percent)),
+            DiskEffect::LyingSync { percent } => settings.lying_syncs = settings.lying_syncs.max(fraction(percent)),
             DiskEffect::Full => settings.capacity = Some(0),
             DiskEffect::BitRot { .. } | DiskEffect::LatentSector { .. } => {}
         }
@@ -49,7 +49,7 @@ pub(super) fn wanted(usual: DiskSettings, node: NodeId, in_force: &[ActiveFault]
     settings
 }
 
-fn share(percent: u32) -> f64 {
+fn fraction(percent: u32) -> f64 {
     f64::from(percent.min(100)) / 100.0
 }
 
@@ -78,7 +78,7 @@ pub(super) fn effect(simulator: &Simulator, active: &ActiveFault, effect: DiskEf
 impl SimTarget {
     /// Applies the one-time damage at the start of a disk fault; lasting effects are in the disk settings.
     pub(super) fn damage(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
-        if !may_end_a_node(effect) {
+        if !may_stop_node(effect) {
             return;
         }
         for &node in nodes {
@@ -89,14 +89,14 @@ impl SimTarget {
                 _ => continue,
             };
             let Some(path) = path else {
-                self.done(Effect::NotYet(format!("{node} has no file")));
+                self.set_last_effect(Effect::NotYet(format!("{node} has no file")));
                 continue;
             };
             if !self
                 .lifecycles
                 .crash(node, Crash::REBOOT, "its power was cut, and its disk was damaged")
             {
-                self.done(Effect::NotYet(format!("{node} was down")));
+                self.set_last_effect(Effect::NotYet(format!("{node} was down")));
                 continue;
             }
             match effect {
@@ -130,7 +130,7 @@ impl SimTarget {
 
     /// Repairs the disk and starts nodes that exited.
     pub(super) fn repair(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
-        if !may_end_a_node(effect) {
+        if !may_stop_node(effect) {
             return;
         }
         for &node in nodes {
@@ -138,7 +138,7 @@ impl SimTarget {
                 self.simulator.mend(node);
             }
             let fails = |active: &ActiveFault| match active.fault {
-                Fault::Disk { effect, .. } => may_end_a_node(effect) && active.nodes.contains(&node),
+                Fault::Disk { effect, .. } => may_stop_node(effect) && active.nodes.contains(&node),
                 _ => false,
             };
             if !self.in_force.iter().any(fails) {

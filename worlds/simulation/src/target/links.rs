@@ -77,10 +77,10 @@ fn add(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
                 settings.delay = delay;
             }
         }
-        LinkEffect::Loss { percent } => settings.loss = settings.loss.max(share(percent)),
-        LinkEffect::Duplicate { percent } => settings.duplication = settings.duplication.max(share(percent)),
+        LinkEffect::Loss { percent } => settings.loss = settings.loss.max(fraction(percent)),
+        LinkEffect::Duplicate { percent } => settings.duplication = settings.duplication.max(fraction(percent)),
         LinkEffect::Reorder { percent, max_ms } => {
-            settings.reordering = settings.reordering.max(share(percent));
+            settings.reordering = settings.reordering.max(fraction(percent));
             settings.reordering_max = std::time::Duration::from_millis(max_ms);
         }
         LinkEffect::Slow { bytes_per_second } => {
@@ -91,7 +91,7 @@ fn add(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
     state.settings = Some(settings);
 }
 
-fn share(percent: u32) -> f64 {
+fn fraction(percent: u32) -> f64 {
     f64::from(percent.min(100)) / 100.0
 }
 

@@ -15,8 +15,8 @@ impl SimTarget {
     /// Starts a membership change.
     pub(super) fn change(&mut self, change: Change, nodes: &[NodeId]) {
         let Some(node) = nodes.first() else { return };
-        if self.is_one_lost() {
-            self.done(Effect::NotYet(
+        if self.has_lost_member() {
+            self.set_last_effect(Effect::NotYet(
                 "a member that lost its data must be replaced first".to_owned(),
             ));
             return;
@@ -31,7 +31,7 @@ impl SimTarget {
     /// Returns whether a member is lost, or may be soon, and still has to be replaced. There are no other membership
     /// changes during that time: the store adds no member while a voter is gone permanently, so two changes would wait for
     /// each other.
-    fn is_one_lost(&self) -> bool {
+    fn has_lost_member(&self) -> bool {
         let loses = |active: &ActiveFault| may_lose_durable_data(&active.fault);
         let members = self.membership.members();
         self.in_force.iter().any(loses) || members.keys().any(|node| self.lifecycles.is_lost(*node))
@@ -42,7 +42,7 @@ impl SimTarget {
     pub(super) fn may_be_lost(&self, nodes: &[NodeId]) -> bool {
         let members = self.membership.members();
         let is_settled = self.membership.settled().len() == members.len() && self.operator.is_idle();
-        is_settled && !self.is_one_lost() && nodes.len() * 2 < members.len()
+        is_settled && !self.has_lost_member() && nodes.len() * 2 < members.len()
     }
 
     /// Cuts the power of lost nodes and has their members replaced, since their durable data is gone. A node whose
@@ -51,7 +51,7 @@ impl SimTarget {
         for &node in nodes {
             self.lifecycles.give_up_damaged(node);
             if self.lifecycles.is_lost(node) {
-                let (why, count) = if self.lifecycles.has_lied(node) {
+                let (why, count) = if self.lifecycles.has_faked_sync(node) {
                     ("its power was cut after its disk had skipped syncs", "liars-replaced")
                 } else {
                     (

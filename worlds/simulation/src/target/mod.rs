@@ -8,8 +8,8 @@
 
 mod admin;
 mod crashes;
+mod data_directories;
 mod disks;
-mod folders;
 mod links;
 mod members;
 
@@ -42,7 +42,7 @@ pub struct SimTarget {
     operator: Arc<Operator<SimAdmin>>,
     audit: Audit,
     /// Copies of the disks from some time ago.
-    copies: BTreeMap<NodeId, folders::DiskCopy>,
+    copies: BTreeMap<NodeId, data_directories::DiskCopy>,
     /// The faults in force, in order of their start.
     in_force: Vec<ActiveFault>,
     /// The state of each link that a fault affects.
@@ -81,9 +81,9 @@ impl ActiveFault {
             Fault::Crash {
                 moment: Moment::Point { .. },
                 ..
-            } => !lifecycles.expects(node),
+            } => !lifecycles.has_armed_crash(node),
             Fault::Kill { .. } | Fault::Crash { .. } => true,
-            Fault::Disk { effect, .. } => disks::may_end_a_node(*effect),
+            Fault::Disk { effect, .. } => disks::may_stop_node(*effect),
             _ => false,
         };
         is_of_death && self.nodes.contains(&node)
@@ -118,7 +118,7 @@ impl SimTarget {
     }
 
     /// Adds a fault with the present counters and clocks, before it has changed anything.
-    fn begin(&mut self, fault: &Fault, nodes: &[NodeId]) {
+    fn add_active_fault(&mut self, fault: &Fault, nodes: &[NodeId]) {
         let pairs = pairs(fault, nodes, &self.membership.concerned(fault));
         let counters = |pair: &Pair| (*pair, links::counters(&self.simulator, *pair));
         let disk = |node: &NodeId| (*node, self.simulator.disk_counters(*node));
@@ -143,7 +143,7 @@ impl SimTarget {
     }
 
     /// Sets the effect of the fault that started last.
-    fn done(&mut self, effect: Effect) {
+    fn set_last_effect(&mut self, effect: Effect) {
         if let Some(active) = self.in_force.last_mut() {
             active.done = Some(effect);
         }
@@ -154,7 +154,7 @@ impl SimTarget {
         for &node in nodes {
             reached |= self.lifecycles.pause(node);
         }
-        reached_some(reached, nodes)
+        require_any_reached(reached, nodes)
     }
 
     fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
@@ -202,7 +202,7 @@ impl SimTarget {
     fn enforce(&mut self) {
         links::enforce(&self.simulator, &self.in_force, &mut self.links);
         for (node, usual) in &self.disks {
-            let wanted = disks::wanted(*usual, *node, &self.in_force);
+            let wanted = disks::settings_under_faults(*usual, *node, &self.in_force);
             if self.simulator.disk(*node) != wanted {
                 self.simulator.set_disk(*node, wanted);
             }
@@ -223,7 +223,7 @@ impl SimTarget {
         }
     }
 
-    fn turn_clocks(&self, effect: ClockEffect, nodes: &[NodeId], back: bool) {
+    fn adjust_clocks(&self, effect: ClockEffect, nodes: &[NodeId], back: bool) {
         for node in nodes {
             let host = Host::Node(*node);
             match effect {
@@ -291,7 +291,7 @@ impl Target for SimTarget {
             let why = format!("skipped on {}, because a quorum could have lost data", names(nodes));
             return Err(FaultError(why));
         }
-        self.begin(fault, nodes);
+        self.add_active_fault(fault, nodes);
         match fault {
             // The machine is back at once, so its peers are refused instead of left waiting, as when a process is
             // killed.
@@ -300,7 +300,7 @@ impl Target for SimTarget {
             Fault::Pause { .. } => return self.pause(nodes),
             Fault::Disk { effect, .. } => self.damage(*effect, nodes),
             Fault::Folder { effect, .. } => self.modify_directories(*effect, nodes),
-            Fault::Clock { effect, .. } => self.turn_clocks(*effect, nodes, false),
+            Fault::Clock { effect, .. } => self.adjust_clocks(*effect, nodes, false),
             Fault::Isolate { .. }
             | Fault::Split { .. }
             | Fault::Bridge { .. }
@@ -377,7 +377,7 @@ impl Target for SimTarget {
                 self.restart(nodes);
             }
             Fault::Clock { effect, .. } => {
-                self.turn_clocks(*effect, nodes, true);
+                self.adjust_clocks(*effect, nodes, true);
                 self.enforce();
             }
             _ => self.enforce(),
@@ -393,7 +393,7 @@ impl Target for SimTarget {
                 order.end();
             }
             match &active.fault {
-                Fault::Clock { effect, .. } => self.turn_clocks(*effect, &active.nodes, true),
+                Fault::Clock { effect, .. } => self.adjust_clocks(*effect, &active.nodes, true),
                 Fault::Disk { effect, .. } => self.repair(*effect, &active.nodes),
                 _ => {}
             }
@@ -436,7 +436,7 @@ pub const ABILITIES: [FaultKind; FaultKind::ALL.len() - PROCESSES_ONLY] = {
 /// Number of fault kinds that only processes have.
 const PROCESSES_ONLY: usize = 4;
 
-fn reached_some(reached: bool, nodes: &[NodeId]) -> Result<(), FaultError> {
+fn require_any_reached(reached: bool, nodes: &[NodeId]) -> Result<(), FaultError> {
     if reached {
         return Ok(());
     }

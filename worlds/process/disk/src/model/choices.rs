@@ -41,7 +41,10 @@ impl Unsynced {
     /// Returns the patterns to try, simplest first. Each has a name that is the same for similar ones.
     pub fn patterns(&self, level: Level, seed: u64) -> Vec<(LossPattern, String)> {
         let mut patterns = vec![(LossPattern::Nothing, "nothing".to_owned())];
-        let (writes, others): (Vec<_>, Vec<_>) = self.losable(level).rev().partition(|(_, change)| change.is_write());
+        let (writes, others): (Vec<_>, Vec<_>) = self
+            .losable_changes(level)
+            .rev()
+            .partition(|(_, change)| change.is_write());
         let count = writes.len() + others.len();
         let oldest = [&writes, &others].map(|changes| changes.iter().skip(SINGLES_MAX).next_back());
         let newest = writes.iter().take(SINGLES_MAX).chain(others.iter().take(SINGLES_MAX));
@@ -67,7 +70,7 @@ impl Unsynced {
             }
         }
         for (index, change) in writes.iter().take(TORN_MAX) {
-            for (fate, name) in partial_fates(change) {
+            for (fate, name) in torn_write_outcomes(change) {
                 add(
                     true,
                     LossPattern::One(*index, fate),
@@ -84,7 +87,9 @@ impl Unsynced {
     /// Returns the loss that a pattern stands for at this level.
     pub fn loss(&self, level: Level, pattern: &LossPattern) -> Loss {
         let all = |is_lost: &dyn Fn(usize, &Change) -> bool| {
-            let lost = self.losable(level).filter(|(index, change)| is_lost(*index, change));
+            let lost = self
+                .losable_changes(level)
+                .filter(|(index, change)| is_lost(*index, change));
             lost.map(|(index, _)| (index, Fate::Lost)).collect()
         };
         let wanted = match pattern {
@@ -109,7 +114,7 @@ impl Unsynced {
         if let Some(last) = self.changes.last() {
             loss.retain(|index, _| self.changes[*index].file != last.file);
             if let Effect::Write { range, .. } = &last.effect {
-                loss.extend(middle(range, SECTOR).map(|at| (self.changes.len() - 1, Fate::Cut(at))));
+                loss.extend(aligned_midpoint(range, SECTOR).map(|at| (self.changes.len() - 1, Fate::Cut(at))));
             }
         }
         loss
@@ -121,13 +126,13 @@ impl Unsynced {
         // A lost name hides everything else that happened to its file.
         let keeps_names = is_drawn(50);
         let mut loss = Loss::new();
-        for (index, change) in self.losable(level) {
+        for (index, change) in self.losable_changes(level) {
             if !is_drawn(percent) || keeps_names && !change.is_write() {
                 continue;
             }
             let fate = match &change.effect {
-                Effect::Write { range, .. } if middle(range, SECTOR).is_some() && is_drawn(50) => {
-                    let unit = if middle(range, PAGE).is_some() && is_drawn(50) {
+                Effect::Write { range, .. } if aligned_midpoint(range, SECTOR).is_some() && is_drawn(50) => {
+                    let unit = if aligned_midpoint(range, PAGE).is_some() && is_drawn(50) {
                         PAGE
                     } else {
                         SECTOR
@@ -146,7 +151,7 @@ impl Unsynced {
     /// Returns the number of sectors, lengths and names that may each be lost or kept. The number of crash states is
     /// about two to this power.
     pub fn choices(&self, level: Level) -> u64 {
-        let choices = self.losable(level).map(|(_, change)| match &change.effect {
+        let choices = self.losable_changes(level).map(|(_, change)| match &change.effect {
             Effect::Write { range, old_length, .. } => {
                 let length = u64::from(range.end > *old_length && level == Level::Posix);
                 range.end.div_ceil(SECTOR) - range.start / SECTOR + length
@@ -158,7 +163,7 @@ impl Unsynced {
 }
 
 /// Returns the multiple of `unit` near the middle of a range, if the range crosses one.
-fn middle(range: &Range<u64>, unit: u64) -> Option<u64> {
+fn aligned_midpoint(range: &Range<u64>, unit: u64) -> Option<u64> {
     let below = range.start.midpoint(range.end) / unit * unit;
     [below, below + unit]
         .into_iter()
@@ -166,7 +171,7 @@ fn middle(range: &Range<u64>, unit: u64) -> Option<u64> {
 }
 
 /// Returns the ways in which a write may reach the disk in part.
-fn partial_fates(change: &Change) -> Vec<(Fate, String)> {
+fn torn_write_outcomes(change: &Change) -> Vec<(Fate, String)> {
     let Effect::Write {
         range,
         old_length,
@@ -181,7 +186,7 @@ fn partial_fates(change: &Change) -> Vec<(Fate, String)> {
     let hole = |bytes: Range<u64>| Fate::Holes(Vec::from([bytes]));
     let is_append = range.end > *old_length;
     let mut fates = Vec::new();
-    if let Some(half) = middle(range, PAGE).or(middle(range, SECTOR)) {
+    if let Some(half) = aligned_midpoint(range, PAGE).or(aligned_midpoint(range, SECTOR)) {
         let mut boundaries = vec![half, start + SECTOR, end - SECTOR];
         boundaries.sort_unstable();
         boundaries.dedup();

@@ -79,7 +79,7 @@ impl DiskModel {
     /// Lets time pass without an operation.
     pub fn wait(&mut self, time: Duration) {
         self.now += time;
-        self.unsynced.age(self.now);
+        self.unsynced.advance_time(self.now);
     }
 
     /// Applies the next operation.
@@ -149,7 +149,7 @@ impl DiskModel {
         for change in self.unsynced.changes.drain(..excess) {
             persist(&mut self.durable, &change, None);
         }
-        self.unsynced.age(self.now);
+        self.unsynced.advance_time(self.now);
         self.operations += 1;
         Ok(())
     }
@@ -204,7 +204,7 @@ impl DiskModel {
         let mut sectors = inode.read(start..range.end.next_multiple_of(SECTOR).min(inode.length).max(range.end));
         let replaced = &mut sectors[(offset - start) as usize..][..bytes.len()];
         let tears = if self.tears_sectors {
-            tears(offset, replaced, bytes)
+            tear_offsets(offset, replaced, bytes)
         } else {
             Vec::new()
         };
@@ -229,7 +229,7 @@ impl DiskModel {
 }
 
 /// Returns offsets in the first sector's worth of a write that separate two of the fields that it changes.
-fn tears(offset: u64, old: &[u8], new: &[u8]) -> Vec<u64> {
+fn tear_offsets(offset: u64, old: &[u8], new: &[u8]) -> Vec<u64> {
     let differs = |index: usize| old[index] != new[index];
     let indexes = 0..new.len().min(SECTOR as usize);
     let changed = indexes.filter(|index| differs(*index)).skip(1);

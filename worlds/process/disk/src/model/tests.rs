@@ -55,7 +55,7 @@ fn operation(line: &str) -> FileOperation {
     operation
 }
 
-fn after(script: &str) -> DiskModel {
+fn model_after(script: &str) -> DiskModel {
     let mut model = empty();
     for line in script.split("; ") {
         model.apply(&operation(line)).expect("a known path");
@@ -80,7 +80,7 @@ fn losses(model: &DiskModel, level: Level) -> Vec<Loss> {
 
 /// Returns true if a state of the level has this file with these runs of bytes, or lacks it if `runs` is `None`.
 fn allows(script: &str, level: Level, path: &str, runs: Option<&[(usize, u8)]>) -> bool {
-    let model = after(script);
+    let model = model_after(script);
     let wanted = runs.map(|runs| Vec::from_iter(runs.iter().flat_map(|(count, byte)| vec![*byte; *count])));
     (losses(&model, level).iter()).any(|loss| files(&model.state(loss)).get(Path::new(path)) == wanted.as_ref())
 }
@@ -170,8 +170,8 @@ fn each_level_allows_the_documented_states() {
 }
 
 #[test]
-fn a_loss_is_explained() {
-    let model = after("create log; sync .; write log 8192 4096 1; write log 12288 6 2");
+fn describes_lost_changes() {
+    let model = model_after("create log; sync .; write log 8192 4096 1; write log 12288 6 2");
     let loss = Loss::from([(0, Fate::Lost)]);
     assert_eq!(
         [model.unsynced().describe(&loss), model.unsynced().missing_sync(&loss)],
@@ -180,7 +180,7 @@ fn a_loss_is_explained() {
             "The later write to log (offset 12288, 6 bytes) reached the disk. No sync of log separates them."
         ]
     );
-    let model = after("create log; sync .; delete log; create log; write log 0 6 2");
+    let model = model_after("create log; sync .; delete log; create log; write log 0 6 2");
     let loss = model.unsynced().restrict(Level::Posix, &loss);
     assert_eq!(
         model.unsynced().missing_sync(&loss),
@@ -190,7 +190,7 @@ fn a_loss_is_explained() {
 
 #[test]
 fn failed_sync_names_only_the_missing_bytes() {
-    let model = after("create log; sync .; write log 0 12 1; sync log; write log 12 3 2; fail log; sync log");
+    let model = model_after("create log; sync .; write log 0 12 1; sync log; write log 12 3 2; fail log; sync log");
     let loss = model.unsynced().loss(Level::Ext4, &LossPattern::Everything);
     assert_eq!(
         model.unsynced().describe(&loss),
@@ -208,7 +208,7 @@ fn sync_protects_the_modification_time() {
         directory.path().join("a").metadata().expect("a file").modified().ok() == Some(time)
     };
 
-    let mut model = after("create a; sync .");
+    let mut model = model_after("create a; sync .");
     let mut touch = FileOperation::new(Path::new("a"), operation("wait 0").action);
     touch.modified = Some(time);
     model.apply(&touch).expect("a known path");
@@ -222,16 +222,16 @@ fn sync_protects_the_modification_time() {
 fn a_loss_moves_back_to_positions_that_have_its_changes() {
     let start = "create a; create b; write a 0 9 1";
     let middle = "write b 0 9 2";
-    let last = after(&format!("{start}; {middle}; sync .; sync a"));
+    let last = model_after(&format!("{start}; {middle}; sync .; sync a"));
     let loss = Loss::from([(0, Fate::Lost)]);
-    let at = |script: &str| last.unsynced().backdate(&loss, after(script).unsynced());
+    let at = |script: &str| last.unsynced().backdate(&loss, model_after(script).unsynced());
     assert_eq!(at(&format!("{start}; {middle}")), Some(Loss::from([(3, Fate::Lost)])));
     assert_eq!(at(start), None);
 }
 
 #[test]
-fn a_sparse_tree_survives_the_real_disk() {
-    let model = after("mkdir d; create d/a; write d/a 5000 9000 7; resize d/a 1099511627776; create b");
+fn sparse_tree_round_trips_through_real_disk() {
+    let model = model_after("mkdir d; create d/a; write d/a 5000 9000 7; resize d/a 1099511627776; create b");
     let directory = tempfile::tempdir().expect("a directory");
     let tree = model.state(&Loss::new());
     tree.save(directory.path()).expect("written");
@@ -270,8 +270,8 @@ proptest! {
     /// Goal: every state keeps what was synced, and every state of `ext4` is one of `posix`. Method: random operations,
     /// also applied to plain vectors that know which bytes and names are safe.
     #[test]
-    fn every_state_keeps_what_was_synced(lines in prop::collection::vec(line(), 1..40)) {
-        let mut model = after("mkdir d; sync .");
+    fn every_crash_state_keeps_synced_data(lines in prop::collection::vec(line(), 1..40)) {
+        let mut model = model_after("mkdir d; sync .");
         // The model numbers files in the order of their creation, after the two directories.
         let mut plain = vec![PlainFile::default(), PlainFile::default()];
         let (mut names, mut safe_names) = (BTreeMap::<String, usize>::new(), BTreeMap::new());

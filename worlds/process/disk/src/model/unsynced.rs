@@ -284,7 +284,7 @@ impl Unsynced {
     }
 
     /// Lets time pass.
-    pub(crate) fn age(&mut self, now: Duration) {
+    pub(crate) fn advance_time(&mut self, now: Duration) {
         // After a failed sync, the times are no longer in order. The journal must be, so it stops at a young change.
         let mut is_in_order = true;
         self.commit(|change| {
@@ -304,7 +304,7 @@ impl Unsynced {
     }
 
     /// Returns the changes that a power failure may lose at this level, with their indexes.
-    pub(super) fn losable(&self, level: Level) -> impl DoubleEndedIterator<Item = (usize, &Change)> {
+    pub(super) fn losable_changes(&self, level: Level) -> impl DoubleEndedIterator<Item = (usize, &Change)> {
         let changes = self.changes.iter().map(|change| &**change).enumerate();
         changes.filter(move |(_, change)| level == Level::Posix || !change.is_committed)
     }
@@ -332,7 +332,7 @@ impl Unsynced {
         let mut lost_shrinks = BTreeSet::new();
         let mut is_journal_cut = false;
         let mut gaps: BTreeMap<FileId, Vec<Range<u64>>> = BTreeMap::new();
-        for (index, change) in self.losable(level) {
+        for (index, change) in self.losable_changes(level) {
             let mut fate = wanted.get(&index).cloned();
             match &change.effect {
                 Effect::Names { .. } | Effect::Resize { .. } | Effect::Attributes(_) => {

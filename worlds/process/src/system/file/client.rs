@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url};
+use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url, UrlError};
 use tribunal_history::NodeId;
 use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 
@@ -219,7 +219,7 @@ impl ClientTable {
                     "this key needs an `api` for SQL or S3; remove it".to_owned(),
                 ));
             }
-            return Ok((self.check_own(span, nodes)?, None));
+            return Ok((self.check_custom_client(span, nodes)?, None));
         };
 
         let settings = self.check_api(api, nodes)?;
@@ -241,7 +241,7 @@ impl ClientTable {
             return Err((workload.span(), message.to_owned()));
         }
         if let Some(url) = &self.url {
-            check_url(url.get_ref(), api).map_err(|message| (url.span(), message))?;
+            check_url(url.get_ref(), api).map_err(|error| (url.span(), error.to_string()))?;
         }
         let workloads = || api.workloads.iter().map(|(workload, _)| *workload);
         let workload = match &self.workload {
@@ -273,7 +273,7 @@ impl ClientTable {
         })
     }
 
-    fn check_own(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
+    fn check_custom_client(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
         // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
@@ -324,22 +324,32 @@ fn api_command(name: &str) -> Template {
     Template::new(vec![format!("@{name}")]).expect("the name of an API has no placeholder")
 }
 
+/// An error in the `url` of `[client]`.
+#[derive(Debug, thiserror::Error)]
+enum ClientUrlError {
+    #[error("clients connect to the nodes, so the address must be a placeholder, as in {example}")]
+    FixedAddress { example: &'static str },
+    #[error("the URL must start with {expected}://")]
+    WrongScheme { expected: &'static str },
+    #[error(transparent)]
+    Malformed(UrlError),
+}
+
 /// Checks a URL with the placeholders of an imaginary node. The error quotes nothing, since it may have a password.
-fn check_url(url: &str, api: &Api) -> Result<(), String> {
+fn check_url(url: &str, api: &Api) -> Result<(), ClientUrlError> {
     if !["{client}", "{host}", "{client_url}"]
         .iter()
         .any(|address| url.contains(address))
     {
-        return Err(format!(
-            "clients connect to the nodes, so the address must be a placeholder, as in {}",
-            api.node_url
-        ));
+        return Err(ClientUrlError::FixedAddress { example: api.node_url });
     }
     let filled = Values::of_endpoint(NodeId(1), "/".as_ref(), "node:1").fill(url);
     match filled.parse::<Url>() {
         Ok(url) if api.schemes.contains(&url.scheme.as_str()) => Ok(()),
-        Ok(_) => Err(format!("the URL must start with {}://", api.schemes[0])),
-        Err(error) => Err(error.to_string()),
+        Ok(_) => Err(ClientUrlError::WrongScheme {
+            expected: api.schemes[0],
+        }),
+        Err(error) => Err(ClientUrlError::Malformed(error)),
     }
 }
 

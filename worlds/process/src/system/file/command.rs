@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::Spanned;
 use super::error::Mistake;
-use crate::system::template::Template;
+use crate::system::template::{Template, TemplateError};
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -36,40 +36,35 @@ impl Words {
 /// Checks a command and its placeholders.
 pub(crate) fn command(words: Spanned<Words>) -> Result<Template, Mistake> {
     let span = words.span();
-    let words = words.into_inner().split();
-    words
-        .and_then(|words| template(words, false))
-        .map_err(|message| (span, message))
+    let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
+    template(words, false).map_err(|error| (span, error.to_string()))
 }
 
 /// Like [`command`], and also accepts `@client`.
 pub(super) fn probe(words: Spanned<Words>) -> Result<Template, Mistake> {
     let span = words.span();
-    let words = words.into_inner().split();
-    words
-        .and_then(|words| template(words, true))
-        .map_err(|message| (span, message))
+    let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
+    template(words, true).map_err(|error| (span, error.to_string()))
 }
 
 /// Checks commands that are joined by `&&`.
 pub(super) fn steps(words: Option<Spanned<Words>>, accepts_client: bool) -> Result<Vec<Template>, Mistake> {
     let Some(words) = words else { return Ok(Vec::new()) };
     let span = words.span();
-    let steps = words.into_inner().split().and_then(|words| {
-        let steps = words.split(|word| word == "&&");
-        steps.map(|step| template(step.to_vec(), accepts_client)).collect()
-    });
-    steps.map_err(|message| (span, message))
+    let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
+    words
+        .split(|word| word == "&&")
+        .map(|step| template(step.to_vec(), accepts_client))
+        .collect::<Result<_, _>>()
+        .map_err(|error| (span, error.to_string()))
 }
 
-fn template(words: Vec<String>, accepts_client: bool) -> Result<Template, String> {
+fn template(words: Vec<String>, accepts_client: bool) -> Result<Template, TemplateError> {
     let has_arguments = words.len() > 1;
     let template = Template::new(words)?;
     match template.is_client() {
-        true if !accepts_client => {
-            Err("@client works only in ready, leader, holds and setup; name a program".to_owned())
-        }
-        true if has_arguments => Err("@client takes no arguments; add them to the `command` of [client]".to_owned()),
+        true if !accepts_client => Err(TemplateError::ClientNotAllowed),
+        true if has_arguments => Err(TemplateError::ClientWithArguments),
         _ => Ok(template),
     }
 }

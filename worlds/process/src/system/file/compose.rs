@@ -200,7 +200,7 @@ pub(super) fn check(
         offset: file.span().start,
     };
     let node = NodeCommand {
-        command: Template::new(vec!["compose".to_owned()]).map_err(|message| (file.span(), message))?,
+        command: Template::new(vec!["compose".to_owned()]).map_err(|error| (file.span(), error.to_string()))?,
         files: BTreeMap::new(),
         count: u16::try_from(nodes.len()).ok(),
         damage: Vec::new(),

@@ -271,14 +271,14 @@ impl NodeTable {
             ));
         }
         if let Some(cwd) = &self.cwd {
-            template::check(cwd.get_ref()).map_err(|message| (cwd.span(), message))?;
+            template::check(cwd.get_ref()).map_err(|error| (cwd.span(), error.to_string()))?;
         }
 
         let uses_data = self.uses_data();
         let main_command = match (self.command, &self.image) {
             (Some(words), _) => command(words)?,
             (None, Some(_)) => {
-                Template::new(vec![ENTRY_POINT.to_owned()]).map_err(|message| (span.clone(), message))?
+                Template::new(vec![ENTRY_POINT.to_owned()]).map_err(|error| (span.clone(), error.to_string()))?
             }
             (None, None) => return Err((span, "this table has no key `command`; add it".to_owned())),
         };
@@ -289,12 +289,12 @@ impl NodeTable {
                 "@image needs the key `image`; add it, or name a program".to_owned(),
             ));
         }
-        let files = texts(
+        let files = check_text_table(
             self.files,
             |name| !name.contains('/') && !name.starts_with('.'),
             "expected the name of a file in the data directory, without `/` or a leading dot",
         )?;
-        let env = texts(
+        let env = check_text_table(
             self.env,
             |name| !name.contains('='),
             "expected the name of an environment variable, without `=`",
@@ -330,7 +330,7 @@ impl NodeTable {
 }
 
 /// Checks a table of texts with placeholders. A key that `is_valid` rejects is reported with `expected`.
-fn texts(
+fn check_text_table(
     table: BTreeMap<Spanned<String>, Spanned<String>>,
     is_valid: fn(&str) -> bool,
     expected: &str,
@@ -339,7 +339,7 @@ fn texts(
         if name.get_ref().is_empty() || name.get_ref().contains('\0') || !is_valid(name.get_ref()) {
             return Err((name.span(), expected.to_owned()));
         }
-        template::check(text.get_ref()).map_err(|message| (text.span(), message))?;
+        template::check(text.get_ref()).map_err(|error| (text.span(), error.to_string()))?;
         Ok((name.into_inner(), text.into_inner()))
     });
     entries.collect()

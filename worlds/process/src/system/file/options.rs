@@ -61,9 +61,22 @@ struct OnlyOptions {
     options: Options,
 }
 
+/// An error in the value of an option.
+#[derive(Debug, thiserror::Error)]
+enum OptionError {
+    #[error("{0:?} in --system has no value; write options as NAME=VALUE,NAME=VALUE")]
+    MissingValue(String),
+    #[error("option {name}: {}", unknown("value", value, known.iter().map(String::as_str)))]
+    UnknownValue {
+        name: String,
+        value: String,
+        known: Vec<String>,
+    },
+}
+
 impl OptionEntry {
     /// Returns the text for the `given` value, or for the default.
-    fn text<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, String> {
+    fn text<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, OptionError> {
         let (value, values) = match self {
             Self::Free(default) => return Ok(given.unwrap_or(default)),
             Self::Choice { default, values } => (given.unwrap_or(default), values),
@@ -73,7 +86,11 @@ impl OptionEntry {
             Choices::Texts(texts) => texts.iter().map(|(value, text)| (&**value, &**text)).collect(),
         };
         let text = texts.get(value).copied();
-        text.ok_or_else(|| format!("option {name}: {}", unknown("value", value, texts.into_keys())))
+        text.ok_or_else(|| OptionError::UnknownValue {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            known: texts.into_keys().map(str::to_owned).collect(),
+        })
     }
 }
 
@@ -90,17 +107,17 @@ pub(crate) fn split(path: &Path) -> (&Path, &str) {
 }
 
 /// Returns the pairs of `NAME=VALUE,...`.
-fn pairs(settings: &str) -> Result<BTreeMap<&str, &str>, String> {
+fn parse_settings(settings: &str) -> Result<BTreeMap<&str, &str>, OptionError> {
     let pairs = settings.split(',').filter(|pair| !pair.is_empty()).map(|pair| {
         pair.split_once('=')
-            .ok_or_else(|| format!("{pair:?} in --system has no value; write options as NAME=VALUE,NAME=VALUE"))
+            .ok_or_else(|| OptionError::MissingValue(pair.to_owned()))
     });
     pairs.collect()
 }
 
 /// Returns true if `settings` only choose between values that the file lists, and so cannot name a program.
-pub(crate) fn are_choices(text: &str, settings: &str) -> bool {
-    let (Ok(file), Ok(given)) = (toml::from_str::<OnlyOptions>(text), pairs(settings)) else {
+pub(crate) fn sets_only_listed_values(text: &str, settings: &str) -> bool {
+    let (Ok(file), Ok(given)) = (toml::from_str::<OnlyOptions>(text), parse_settings(settings)) else {
         return false;
     };
     let entry = |name: &&str| file.options.get(*name).map(Spanned::get_ref);
@@ -120,14 +137,14 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> 
         .map(Spanned::span)
         .min_by_key(|span| span.start)
         .unwrap_or(0..0);
-    let given = pairs(settings).map_err(|message| (first.clone(), message))?;
+    let given = parse_settings(settings).map_err(|error| (first.clone(), error.to_string()))?;
     if let Some(name) = given.keys().find(|name| !options.contains_key(**name)) {
         return Err((first, format!("--system sets an {}", unknown("option", name, names()))));
     }
     let mut values = BTreeMap::new();
     for (name, entry) in &options {
         let value = entry.get_ref().text(name, given.get(&**name).copied());
-        let value = value.map_err(|message| (entry.span(), message))?;
+        let value = value.map_err(|error| (entry.span(), error.to_string()))?;
         if value.len() > VALUE_MAX || value.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
             let message = format!(
                 "option {name}: use a value of at most {VALUE_MAX} bytes without quotes, backslashes or line breaks"

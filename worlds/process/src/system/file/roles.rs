@@ -89,7 +89,7 @@ impl Roles {
     /// Returns the total number of nodes for `--nodes`. A number that is too small for a total is the size of the main
     /// role, so `--system redis --nodes 3` means three servers, with or without separate nodes for the sentinels.
     pub fn total(&self, nodes: u16) -> u16 {
-        let others = self.others();
+        let others = self.count_outside_main_role();
         if (1..=others).contains(&nodes) {
             nodes + others
         } else {
@@ -99,11 +99,11 @@ impl Roles {
 
     /// Returns the smallest total number of nodes. Only the main role can shrink.
     pub(crate) fn total_min(&self) -> u16 {
-        self.others() + self.roles[self.main].min_count
+        self.count_outside_main_role() + self.roles[self.main].min_count
     }
 
     /// Returns the number of nodes outside the main role.
-    fn others(&self) -> u16 {
+    fn count_outside_main_role(&self) -> u16 {
         self.roles.iter().map(|role| role.count).sum::<u16>() - self.roles[self.main].count
     }
 
@@ -112,7 +112,7 @@ impl Roles {
     /// # Errors
     /// Returns an error if that leaves no node for the main role.
     pub fn resize(&mut self, nodes: u16) -> Result<(), String> {
-        let others = self.others();
+        let others = self.count_outside_main_role();
         let main = &mut self.roles[self.main];
         if others > 0 && nodes <= others {
             return Err(format!(

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tilde_is_the_home_directory_and_never_a_name() {
+    fn tilde_means_home_directory() {
         for (text, expected) in [
             ("~/data", Some("data")),
             ("~//data", Some("data")),
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_is_never_an_option_or_shell_text() {
+    fn ssh_destination_rejects_options_and_shell_syntax() {
         for good in [
             "db1",
             "ops@db-1.example.com",

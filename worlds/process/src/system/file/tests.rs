@@ -17,7 +17,7 @@ fn parse(text: &str) -> Result<SystemFile, String> {
 }
 
 #[test]
-fn a_short_file_is_enough() {
+fn parses_minimal_system_file() {
     let file = parse(TOY).expect("a system");
     assert_eq!(
         (file.name.as_str(), file.folder.as_path()),
@@ -34,7 +34,7 @@ fn a_short_file_is_enough() {
 }
 
 #[test]
-fn the_workloads_of_etcd_need_its_api_and_a_new_store() {
+fn etcd_workloads_require_etcd_api_and_fresh_store() {
     let client = "[client]\napi = \"etcd\"\nfunctions.register = [\"read\", \"write\"]\n";
     let started = parse(&format!("[node]\ncommand = \"etcd\"\n{client}")).expect("a system");
     let names: Vec<&str> = started.functions().keys().map(|workload| workload.name()).collect();
@@ -47,7 +47,7 @@ fn the_workloads_of_etcd_need_its_api_and_a_new_store() {
 }
 
 #[test]
-fn each_mistake_is_told_with_its_place_and_what_would_be_right() {
+fn errors_have_position_and_suggested_fix() {
     let changed = |from: &str, to: &str| {
         assert!(TOY.contains(from), "{from}");
         parse(&TOY.replacen(from, to, 1)).expect_err(to)
@@ -148,7 +148,7 @@ fn parse_full(options: &str, text: &str) -> Result<(SystemFile, Details), System
 }
 
 #[test]
-fn nodes_are_numbered_through_the_roles() {
+fn nodes_are_numbered_consecutively_across_roles() {
     let (file, mut details) = parse_full("", FULL).expect("a system");
     assert_eq!(
         (file.count(), details.setup.len(), details.timeouts.start.as_secs()),
@@ -194,7 +194,7 @@ fn options_change_the_file_and_are_checked() {
 }
 
 #[test]
-fn a_missing_program_is_named_with_its_remedy() {
+fn missing_program_error_suggests_fix() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("store.toml");
     std::fs::write(&path, FULL).expect("written");
@@ -237,7 +237,7 @@ fn a_misspelled_name_is_reported_on_its_line_with_the_right_name() {
 }
 
 #[test]
-fn any_edit_gives_a_system_or_an_error_within_the_file() {
+fn mutated_file_parses_or_has_error_with_valid_position() {
     use rand::seq::IndexedRandom as _;
     use rand::{RngExt as _, SeedableRng as _};
 

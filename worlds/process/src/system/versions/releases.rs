@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::{NO_HOME, TAIL_LINES, Versions, version};
@@ -99,6 +99,18 @@ pub(in crate::system) fn split_version(options: &str) -> (Option<&str>, &str) {
     version(first).map_or((None, options), |version| (Some(version), rest))
 }
 
+/// A failure to download or build a release.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the release could not be fetched; check that it exists and that {tool} is installed. From {}:\n  {excerpt}",
+    log.display()
+)]
+struct FetchError {
+    tool: &'static str,
+    log: PathBuf,
+    excerpt: String,
+}
+
 impl Versions {
     /// Returns the option that makes a shipped system run this release, such as `program=PATH`. Fetches the release if
     /// it is missing, which is announced on standard error.
@@ -124,13 +136,14 @@ impl Versions {
                     "fetching {} {version}, once; this can take a few minutes",
                     source.system
                 );
-                self.fetch(source, version, &directory).map_err(failed)?;
+                self.fetch(source, version, &directory)
+                    .map_err(|error| failed(error.to_string()))?;
             }
         }
         Ok(format!("{}={}{}", source.option, product.display(), source.suffix))
     }
 
-    fn fetch(&self, source: &Source, version: &str, directory: &Path) -> Result<(), String> {
+    fn fetch(&self, source: &Source, version: &str, directory: &Path) -> Result<(), FetchError> {
         let build = directory.join("build");
         let log = directory.join("log");
         let run = || {
@@ -153,12 +166,11 @@ impl Versions {
         // Maven prints the cause first, and Go after its downloads.
         let lines = output.lines().filter(|line| !line.starts_with("go: downloading"));
         let lines: Vec<&str> = lines.take(TAIL_LINES).collect();
-        Err(format!(
-            "the release could not be fetched; check that it exists and that {} is installed. From {}:\n  {}",
-            source.tool,
-            log.display(),
-            lines.join("\n  ")
-        ))
+        Err(FetchError {
+            tool: source.tool,
+            log,
+            excerpt: lines.join("\n  "),
+        })
     }
 }
 

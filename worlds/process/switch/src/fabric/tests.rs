@@ -9,13 +9,13 @@ fn ms(millis: u64) -> Duration {
 }
 
 /// A fabric with a clock, and the segments that left it.
-struct Bench {
+struct TestFabric {
     fabric: Fabric,
     now: Duration,
     delivered: Vec<(Ipv4Addr, Segment)>,
 }
 
-impl Bench {
+impl TestFabric {
     fn new(seed: u64) -> Self {
         Self {
             fabric: Fabric::new(seed),
@@ -60,7 +60,7 @@ impl Bench {
     }
 
     /// Lets time pass, and returns the sequence numbers that were delivered since the last call.
-    fn after(&mut self, millis: u64) -> Vec<u32> {
+    fn delivered_after(&mut self, millis: u64) -> Vec<u32> {
         self.now += ms(millis);
         self.with(|fabric, now, deliver| _ = fabric.release(now, deliver));
         self.delivered.drain(..).map(|(_, segment)| segment.sequence).collect()
@@ -68,20 +68,20 @@ impl Bench {
 }
 
 #[test]
-fn a_cut_is_directed_and_its_end_delivers_the_last_segment() {
-    let mut bench = Bench::new(1);
+fn cut_is_one_way_and_heal_delivers_last_segment() {
+    let mut bench = TestFabric::new(1);
     let cut = bench.add(Impairment::Cut);
     bench.send(3);
     bench.send_on((B, A), 9, ACK);
-    assert_eq!(bench.after(10_000), [9]);
+    assert_eq!(bench.delivered_after(10_000), [9]);
     assert_eq!(bench.fabric.affected(cut, (A, B)).bytes, 3_000);
     bench.remove(cut);
-    assert_eq!(bench.after(0), [2]);
+    assert_eq!(bench.delivered_after(0), [2]);
 }
 
 #[test]
 fn rules_stack_count_and_end_independently() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     let first = bench.add(Impairment::Cut);
     bench.send(2);
     let second = bench.add(Impairment::Cut);
@@ -90,42 +90,42 @@ fn rules_stack_count_and_end_independently() {
     let packets = [first, second].map(|id| bench.fabric.affected(id, (A, B)).packets);
     assert_eq!(packets, [3, 1]);
     bench.remove(first);
-    assert!(bench.after(100).is_empty());
+    assert!(bench.delivered_after(100).is_empty());
     bench.remove(second);
-    assert_eq!((bench.after(4), bench.after(1)), (vec![], vec![0]));
+    assert_eq!((bench.delivered_after(4), bench.delivered_after(1)), (vec![], vec![0]));
     bench.remove(delay);
     assert!(bench.fabric.links.is_empty());
 }
 
 #[test]
 fn a_cut_stops_packets_that_are_already_delayed() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     bench.add(Impairment::Delay(ms(5), ms(5)));
     bench.send(1);
     bench.add(Impairment::Cut);
-    assert!(bench.after(10).is_empty());
+    assert!(bench.delivered_after(10).is_empty());
 }
 
 #[test]
 fn held_packets_arrive_in_order_and_use_bounded_memory() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     let hold = bench.add(Impairment::Hold);
     bench.send(10_000);
-    assert!(bench.after(60_000).is_empty());
+    assert!(bench.delivered_after(60_000).is_empty());
     bench.remove(hold);
     let room = (QUEUE_BYTES_MAX / 1_000) as u32;
-    assert_eq!(bench.after(0), (0..room).chain([9_999]).collect::<Vec<_>>());
+    assert_eq!(bench.delivered_after(0), (0..room).chain([9_999]).collect::<Vec<_>>());
 }
 
 #[test]
-fn losses_follow_the_seed_and_ignore_other_links() {
+fn packet_loss_depends_on_seed_and_not_on_other_links() {
     let survivors = |seed, noise| {
-        let mut bench = Bench::new(seed);
+        let mut bench = TestFabric::new(seed);
         bench.fabric.add([(A, B), (B, A)], Impairment::Loss(30));
         (0..noise).for_each(|_| bench.send_on((B, A), 0, ACK));
-        bench.after(0);
+        bench.delivered_after(0);
         bench.send(1_000);
-        bench.after(0)
+        bench.delivered_after(0)
     };
     assert!((640..760).contains(&survivors(1, 0).len()));
     assert_eq!(survivors(1, 0), survivors(1, 17));
@@ -138,35 +138,35 @@ fn a_delay_keeps_the_order_and_reordering_does_not() {
         (Impairment::Delay(ms(10), ms(50)), true),
         (Impairment::Reorder(50, ms(50)), false),
     ] {
-        let mut bench = Bench::new(1);
+        let mut bench = TestFabric::new(1);
         bench.add(impairment);
         bench.send(100);
-        let arrived = bench.after(50);
+        let arrived = bench.delivered_after(50);
         assert_eq!((arrived.len(), arrived.is_sorted()), (100, is_sorted));
     }
 }
 
 #[test]
 fn duplicates_arrive_twice() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     bench.add(Impairment::Duplicate(100));
     bench.send(2);
-    assert_eq!(bench.after(0), [0, 0, 1, 1]);
+    assert_eq!(bench.delivered_after(0), [0, 0, 1, 1]);
 }
 
 #[test]
 fn a_throttle_paces_packets_and_its_end_releases_them() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     let throttle = bench.add(Impairment::Throttle(10_000));
     bench.send(20);
-    assert_eq!(bench.after(350), [0, 1, 2]);
+    assert_eq!(bench.delivered_after(350), [0, 1, 2]);
     bench.remove(throttle);
-    assert_eq!(bench.after(0), [3, 4, 5, 6, 7, 8, 9, 10, 19]);
+    assert_eq!(bench.delivered_after(0), [3, 4, 5, 6, 7, 8, 9, 10, 19]);
 }
 
 #[test]
 fn a_refusal_resets_the_dialer_or_both_ends() {
-    let mut bench = Bench::new(1);
+    let mut bench = TestFabric::new(1);
     bench.add(Impairment::Refuse);
     bench.send_on((A, B), 0, SYN);
     bench.send_on((A, B), 0, ACK);

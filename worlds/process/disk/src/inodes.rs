@@ -72,7 +72,7 @@ impl InodeTable {
     }
 
     /// Returns the location of `path` in the underlying directory.
-    pub(crate) fn below(&self, path: &Path) -> PathBuf {
+    pub(crate) fn backing_path(&self, path: &Path) -> PathBuf {
         self.root.join(path)
     }
 
@@ -111,7 +111,7 @@ impl InodeTable {
     }
 
     /// Counts one more reference held by the kernel.
-    pub(crate) fn refer(&mut self, number: INodeNo) {
+    pub(crate) fn add_reference(&mut self, number: INodeNo) {
         if let Some(node) = self.by_number.get_mut(&number.0) {
             node.lookups += 1;
         }
@@ -120,7 +120,7 @@ impl InodeTable {
     pub(crate) fn forget(&mut self, number: INodeNo, lookups: u64) {
         if let Some(node) = self.by_number.get_mut(&number.0) {
             node.lookups = node.lookups.saturating_sub(lookups);
-            self.tidy(number);
+            self.drop_if_unused(number);
         }
     }
 
@@ -148,12 +148,12 @@ impl InodeTable {
     pub(crate) fn close(&mut self, number: INodeNo) {
         if let Some(node) = self.by_number.get_mut(&number.0) {
             node.handles = node.handles.saturating_sub(1);
-            self.tidy(number);
+            self.drop_if_unused(number);
         }
     }
 
     /// Drops what is no longer needed: a file that is synced and closed, and inodes that the kernel has forgotten.
-    fn tidy(&mut self, number: INodeNo) {
+    fn drop_if_unused(&mut self, number: INodeNo) {
         let Some(node) = self.by_number.get_mut(&number.0) else {
             return;
         };
@@ -183,7 +183,7 @@ impl InodeTable {
                 self.by_below.remove(&below);
             }
         }
-        self.tidy(INodeNo(number));
+        self.drop_if_unused(INodeNo(number));
     }
 
     /// Moves `from` and everything in it to `to`, which must have been removed.
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renamed_directory_takes_its_files_along() {
+    fn renaming_directory_updates_paths_of_its_files() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
         let numbers =
             [("a", 1), ("a/x", 2), ("a/y/z", 3), ("ab", 4)].map(|(path, below)| nodes.number(Path::new(path), below));
@@ -227,19 +227,19 @@ mod tests {
     }
 
     #[test]
-    fn opening_a_file_that_was_replaced_after_its_lookup_is_not_a_failure_of_the_machine() {
+    fn opening_file_replaced_after_lookup_is_not_a_host_error() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
         let number = nodes.number(Path::new("a"), 7);
-        nodes.refer(number);
+        nodes.add_reference(number);
         nodes.remove(Path::new("a"), true);
         assert_eq!(nodes.open(number).unwrap_err().raw_os_error(), Some(nix::libc::ESTALE));
     }
 
     #[test]
-    fn hard_links_share_a_number_until_the_last_one_is_deleted() {
+    fn hard_links_share_inode_until_last_is_deleted() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
         let first = nodes.number(Path::new("a"), 7);
-        nodes.refer(first);
+        nodes.add_reference(first);
         nodes.remove(Path::new("a"), false);
         assert_eq!(nodes.number(Path::new("b"), 7), first);
         nodes.remove(Path::new("b"), true);

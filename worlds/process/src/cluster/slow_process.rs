@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Effect;
 
-use super::active::ActiveFaults;
+use super::active_faults::ActiveFaults;
 use super::node::NodeProcess;
 use super::supervisor::Supervisor;
 

@@ -7,9 +7,9 @@ use tokio::task::JoinHandle;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active::ActiveFaults;
+use super::active_faults::ActiveFaults;
 use super::commands::CommandRunner;
-use super::halts::first_responding;
+use super::kill_and_pause::first_responding;
 use super::layout::Layout;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
@@ -144,7 +144,7 @@ impl CommandFaults {
     }
 
     /// Returns true if a trigger fired while the fault's `start` command was running.
-    pub(super) fn was_overtaken(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+    pub(super) fn trigger_fired_during_start(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
         self.active.with(fault, nodes, |active| active.state) == Some(true)
     }
 

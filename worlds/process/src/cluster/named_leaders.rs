@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_deposed_and_does_not_know_it_is_not_the_leader() {
+    fn ignores_claim_of_deposed_leader() {
         let mut leaders = NamedLeaders::default();
         for (named, leader) in [
             (votes([(3, 1)]), Some(3)),
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_has_a_new_term_after_a_restart_but_not_after_a_silence() {
+    fn leader_gets_new_term_after_restart_but_not_after_missed_probe() {
         let mut leaders = NamedLeaders::default();
         let at = |node, incarnation| Some((NodeId(node), Incarnation(incarnation)));
         for (leader, term) in [

@@ -35,7 +35,7 @@ pub(super) async fn kill_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Ef
     }
     for &id in nodes {
         if connect(supervisor, id).await.is_some() {
-            return escaped(id, "accepts connections");
+            return escaped_process_effect(id, "accepts connections");
         }
     }
     Effect::Proved(proofs.join(", "))
@@ -63,7 +63,7 @@ pub(super) async fn pause_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> E
         proofs.push(format!("{id} ({which}) is paused: {all} of {all} threads stopped"));
     }
     match first_responding(supervisor, nodes).await {
-        Some(id) => escaped(id, "responds"),
+        Some(id) => escaped_process_effect(id, "responds"),
         None => Effect::Proved(proofs.join(", ")),
     }
 }
@@ -97,7 +97,7 @@ async fn connect(supervisor: &Supervisor, node: NodeId) -> Option<TcpStream> {
     tokio::time::timeout(RESPONSE_TIMEOUT, connect).await.ok()?.ok()
 }
 
-fn escaped(node: NodeId, sign: &str) -> Effect {
+fn escaped_process_effect(node: NodeId, sign: &str) -> Effect {
     Effect::NotYet(format!(
         "{node} still {sign} on its client port: its server is not a descendant of the node's command"
     ))

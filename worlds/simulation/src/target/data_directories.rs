@@ -32,20 +32,20 @@ impl SimTarget {
             let is_ready = !self.lifecycles.not_ready().contains(&node);
             let why = "its process was killed, and its data directory was modified";
             if !is_ready || !self.lifecycles.crash(node, Crash::PROCESS, why) {
-                self.done(Effect::NotYet(format!("{node} was down or still starting")));
+                self.set_last_effect(Effect::NotYet(format!("{node} was down or still starting")));
                 continue;
             }
             let mut image = self.simulator.seen_image(node);
             let member = self.membership.member(node);
             let copy = self.copies.get(&node).filter(|copy| Some(copy.member) == member);
-            match change(&mut image, effect, copy.map(|copy| &copy.image)) {
+            match modify_directory(&mut image, effect, copy.map(|copy| &copy.image)) {
                 Ok(what) => {
                     self.audit.set_aside(node);
                     self.simulator.replace_disk(node, image);
                     self.lifecycles.damage(node);
-                    self.done(Effect::Proved(format!("{node}: {what}")));
+                    self.set_last_effect(Effect::Proved(format!("{node}: {what}")));
                 }
-                Err(why) => self.done(Effect::NotYet(format!("{node}: {why}"))),
+                Err(why) => self.set_last_effect(Effect::NotYet(format!("{node}: {why}"))),
             }
             self.lifecycles.restart(node);
         }
@@ -65,8 +65,21 @@ impl SimTarget {
     }
 }
 
+/// The reason why a data directory could not be modified.
+#[derive(Debug, thiserror::Error)]
+enum ModifyError {
+    #[error("there is no older copy")]
+    NoOlderCopy,
+    #[error("it has no {}", .0.name())]
+    MissingPart(FolderPart),
+}
+
 /// Modifies the directory. Returns a description of the change, or the reason why there was none.
-fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>) -> Result<String, String> {
+fn modify_directory(
+    image: &mut DiskImage,
+    effect: FolderEffect,
+    copy: Option<&DiskImage>,
+) -> Result<String, ModifyError> {
     let files = |image: &DiskImage, part: FolderPart| -> Vec<String> {
         let start = match part {
             FolderPart::Log => "wal/",
@@ -84,7 +97,7 @@ fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>)
         FolderEffect::Deleted { part } => {
             let gone = files(image, part);
             gone.iter().for_each(|path| image.remove(path));
-            some(&gone, "deleted", part)
+            describe_change(&gone, "deleted", part)
         }
         FolderEffect::Cut { part, percent } => {
             let last: Vec<String> = files(image, part).pop().into_iter().collect();
@@ -92,22 +105,22 @@ fn change(image: &mut DiskImage, effect: FolderEffect, copy: Option<&DiskImage>)
                 let length = image.written(path).unwrap_or_default();
                 image.cut(path, length * u64::from(percent.min(100)) / 100);
             }
-            some(&last, "truncated", part)
+            describe_change(&last, "truncated", part)
         }
         FolderEffect::Restored { part } => {
-            let copy = copy.ok_or("there is no older copy")?;
+            let copy = copy.ok_or(ModifyError::NoOlderCopy)?;
             let gone = files(image, part);
             gone.iter().for_each(|path| image.remove(path));
             let old = files(copy, part);
             old.iter().for_each(|path| image.copy(path, copy));
-            some(&old, "replaced by older copies", part)
+            describe_change(&old, "replaced by older copies", part)
         }
     }
 }
 
-fn some(files: &[String], what: &str, part: FolderPart) -> Result<String, String> {
+fn describe_change(files: &[String], what: &str, part: FolderPart) -> Result<String, ModifyError> {
     if files.is_empty() {
-        return Err(format!("it has no {}", part.name()));
+        return Err(ModifyError::MissingPart(part));
     }
     Ok(format!("{} {what}", files.join(" and ")))
 }
