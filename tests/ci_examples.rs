@@ -14,7 +14,7 @@ fn example(name: &str) -> String {
 }
 
 /// Returns the lines below `key:` that are indented more.
-fn below<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
+fn nested_lines<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let mut lines = text.lines().skip_while(|line| line.trim() != key);
     let level = lines
@@ -36,7 +36,7 @@ fn budget(text: &str) -> Duration {
 /// A job uploads no results if the service ends it: GitLab's
 /// hosted runners do so after 3 hours, those of GitHub after 6.
 #[test]
-fn nightly_shards_end_before_the_service_ends_them() {
+fn nightly_shards_finish_before_ci_timeout() {
     let gitlab = example("gitlab.yml");
     let timeout = gitlab.split("timeout: ").nth(1).and_then(|rest| rest.lines().next());
     let timeout = humantime::parse_duration(timeout.expect("a timeout")).expect("a time");
@@ -44,7 +44,7 @@ fn nightly_shards_end_before_the_service_ends_them() {
     assert!(budget(&gitlab) + AROUND <= timeout, "{:?}", budget(&gitlab));
 
     let github = example("github.yml");
-    let minutes = below(&github, "shard:")
+    let minutes = nested_lines(&github, "shard:")
         .iter()
         .find_map(|line| line.strip_prefix("timeout-minutes: "))
         .and_then(|minutes| minutes.parse().ok());
@@ -61,10 +61,10 @@ fn the_examples_contain_the_address_of_the_repository() {
 }
 
 #[test]
-fn a_pod_has_its_directory_and_its_cores_to_itself() {
+fn each_pod_has_dedicated_directory_and_cores() {
     let kubernetes = example("kubernetes.yaml");
-    assert!(below(&kubernetes, "spec:").contains(&"podReplacementPolicy: Failed"));
-    let limits = below(&kubernetes, "limits:");
+    assert!(nested_lines(&kubernetes, "spec:").contains(&"podReplacementPolicy: Failed"));
+    let limits = nested_lines(&kubernetes, "limits:");
     assert!(limits.iter().any(|line| line.starts_with("cpu: ")), "{limits:?}");
     // The signal that ends a pod must reach the campaign, not a shell.
     assert!(kubernetes.contains("exec tribunal campaign"), "{kubernetes}");

@@ -76,7 +76,7 @@ fn usage_errors_exit_64_and_name_the_remedy() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_exits_4_before_anything_is_done() {
+fn unwritable_directory_exits_4_before_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("file");
     std::fs::write(&file, "x").expect("writes");
@@ -260,7 +260,7 @@ fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
 
 /// A run leaves all its files, and its history can be judged again.
 #[test]
-fn a_run_leaves_a_directory_that_can_be_judged_again_and_repeated() {
+fn run_directory_can_be_rechecked_and_rerun() {
     let folder = tempfile::tempdir().expect("a folder");
     let runs = folder.path().display().to_string();
     let arguments = [
@@ -388,7 +388,7 @@ fn a_planted_bug_is_a_finding_with_its_files() {
 }
 
 #[test]
-fn a_foreign_or_broken_file_is_refused_by_line() {
+fn rejects_malformed_history_with_line_number() {
     let folder = tempfile::tempdir().expect("a folder");
     for (name, content, expected) in [
         ("foreign", "hello\n", "foreign:1"),
@@ -431,7 +431,7 @@ const STALE: &str = r#"{"format":"tribunal-history","version":4}
 
 /// The operations of a finding leave out the write before them; the value that the object held is stored beside them.
 #[test]
-fn the_operations_of_a_finding_begin_where_it_does() {
+fn finding_excerpt_keeps_its_initial_state() {
     const STALE_AFTER_1: &str = r#"{"format":"tribunal-history","version":4}
 {"type":"invoke","seq":3,"time_ns":3000000,"process":0,"node":"n1","function":"write","input":{"key":"k1","value":2}}
 {"type":"ok","seq":4,"time_ns":4000000,"process":0}
@@ -458,7 +458,7 @@ fn the_operations_of_a_finding_begin_where_it_does() {
 }
 
 #[test]
-fn a_stream_is_judged_as_it_comes() {
+fn follow_checks_stream_incrementally() {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::process::Stdio;
     let mut child = Command::new(env!("CARGO_BIN_EXE_tribunal"))
@@ -513,7 +513,7 @@ const LOST: &str = r#"{"format":"tribunal-history","version":2}
 "#;
 
 #[test]
-fn a_history_of_texts_is_followed_to_its_end() {
+fn follow_checks_history_of_strings_to_its_end() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.jsonl").display().to_string();
     std::fs::write(&path, LOST).expect("writes");
@@ -571,7 +571,7 @@ fn a_history_has_the_same_verdict_in_every_form() {
 }
 
 #[test]
-fn a_reader_that_is_gone_is_no_reason_to_panic() {
+fn broken_pipe_does_not_panic() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.jsonl");
     std::fs::write(&path, STALE).expect("writes");

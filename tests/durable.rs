@@ -138,14 +138,14 @@ fn put_leb128(chain: Chain, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-fn look(world: &World, log: &mut DurableLog) {
+fn refresh_log(world: &World, log: &mut DurableLog) {
     world.with_durable(N1, |durable| log.refresh(&DurableFiles(durable)));
 }
 
 /// Checks that the reader agrees with one that starts from nothing.
 fn same_as_from_nothing(world: &World, log: &DurableLog, case: &str) {
     let mut fresh = DurableLog::default();
-    look(world, &mut fresh);
+    refresh_log(world, &mut fresh);
     assert_eq!(log.last(), fresh.last(), "{case}");
     assert_eq!(log.vote(), fresh.vote(), "{case}");
     assert_eq!(log.snapshot(), fresh.snapshot(), "{case}");
@@ -213,7 +213,7 @@ fn the_reader_agrees_with_the_stores_own_recovery() {
         for incarnation in 0..8 {
             for step in 0..20 {
                 simulation.run_for(Duration::from_millis(5)).expect("runs");
-                look(&world, &mut log);
+                refresh_log(&world, &mut log);
                 if step % 5 == 0 {
                     same_as_from_nothing(
                         &world,
@@ -224,14 +224,14 @@ fn the_reader_agrees_with_the_stores_own_recovery() {
             }
             assert_eq!(world.findings().1, 0, "{:?}", world.findings());
             assert!(world.crash(N1, Crash::MACHINE));
-            look(&world, &mut log);
+            refresh_log(&world, &mut log);
             let case = format!("seed {seed}, after incarnation {incarnation}");
             same_as_from_nothing(&world, &log, &case);
             let recoveries = progress.lock().expect("unpoisoned").recovered.len();
             assert!(world.restart(N1));
             // Until the node has recovered, and not much longer.
             let mut before = DurableLog::default();
-            look(&world, &mut before);
+            refresh_log(&world, &mut before);
             while progress.lock().expect("unpoisoned").recovered.len() == recoveries {
                 simulation.run_for(Duration::from_micros(50)).expect("runs");
             }

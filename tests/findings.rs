@@ -40,7 +40,7 @@ fn check(specification: &str, operations: &[Operation], order: Option<&[usize]>)
 }
 
 /// Returns the text of the elements with exactly this class in the wide picture of the first finding.
-fn drawn<'a>(page: &'a str, class: &str) -> Vec<&'a str> {
+fn diagram_texts<'a>(page: &'a str, class: &str) -> Vec<&'a str> {
     let (_, picture) = page.split_once(r#"id="drawing-1""#).expect("a picture");
     let (picture, _) = picture.split_once("</svg>").expect("its end");
     let attribute = format!(r#"class="{class}""#);
@@ -58,14 +58,14 @@ fn a_cycle_is_a_graph_with_the_steps_that_form_its_edges() {
         txn(1, json!([["r", "y", []], ["append", "<x>", 2]])),
     ];
     let (report, page) = check("list-append", &skew, Some(&[0, 1, 0, 1]));
-    let mut steps = drawn(&page, "f-step wrong");
+    let mut steps = diagram_texts(&page, "f-step wrong");
     steps.sort_unstable();
     assert_eq!(
         steps,
         ["append &lt;x&gt; 2", "append y 1", "r &lt;x&gt; → []", "r y → []"]
     );
-    assert_eq!(drawn(&page, "f-step"), ["r z → []"]);
-    assert!(drawn(&page, "name").contains(&"read-write on y"));
+    assert_eq!(diagram_texts(&page, "f-step"), ["r z → []"]);
+    assert!(diagram_texts(&page, "name").contains(&"read-write on y"));
     assert_eq!(page.matches("<li><b>T").count(), 2, "one line for each edge");
     assert!(!page.contains("<x>"));
     assert_eq!(report.findings[0].culprits().len(), 2);
@@ -88,8 +88,14 @@ fn a_watch_shows_the_revision_that_it_missed_and_only_its_own_events() {
     let history = [put(2), put(3), put(4), (1, 2, "watch", watches, responses, None)];
     let (report, page) = check("watch", &history, None);
     assert_eq!(report.verdict.headline, "watch missed an event");
-    assert_eq!(drawn(&page, "f-alarm middle"), ["3"]);
-    assert_eq!([drawn(&page, "at").len(), drawn(&page, "f-missing").len()], [2, 1]);
+    assert_eq!(diagram_texts(&page, "f-alarm middle"), ["3"]);
+    assert_eq!(
+        [
+            diagram_texts(&page, "at").len(),
+            diagram_texts(&page, "f-missing").len()
+        ],
+        [2, 1]
+    );
     let finding = &report.findings[0];
     let label = &finding.operations[finding.culprits()[0]].label;
     assert!(label.starts_with("watch k5") && !label.contains("k7"), "{label}");
@@ -100,8 +106,11 @@ fn lost_elements_are_shown_on_the_node_that_acknowledged_them() {
     let add = |node, element: u64| (0, node, "add", json!({"value": element}), Value::Null, None);
     let read = (1, 2, "read", Value::Null, json!([1, 4]), None);
     let (_, page) = check("set", &[add(1, 1), add(1, 2), add(1, 3), add(2, 4), read], None);
-    assert_eq!(drawn(&page, "told"), ["adds on n1", "adds on n2", "reads"]);
-    assert_eq!(drawn(&page, "f-alarm middle"), ["this read is missing 2 elements"]);
+    assert_eq!(diagram_texts(&page, "told"), ["adds on n1", "adds on n2", "reads"]);
+    assert_eq!(
+        diagram_texts(&page, "f-alarm middle"),
+        ["this read is missing 2 elements"]
+    );
     assert!(page.contains("(2 added on n1)"));
 }
 
@@ -144,10 +153,13 @@ fn two_holders_of_a_lock_overlap() {
     ];
     let (report, page) = check("lock", &history, None);
     assert_eq!(report.verdict.headline, "Two clients held lock-0 at the same time");
-    assert_eq!(drawn(&page, "told"), ["client 1", "client 2", "client 3"]);
+    assert_eq!(diagram_texts(&page, "told"), ["client 1", "client 2", "client 3"]);
     assert_eq!(
-        [drawn(&page, "bar blocked").len(), drawn(&page, "bar ok").len()],
+        [
+            diagram_texts(&page, "bar blocked").len(),
+            diagram_texts(&page, "bar ok").len()
+        ],
         [2, 1]
     );
-    assert_eq!(drawn(&page, "f-alarm middle"), ["two holders"]);
+    assert_eq!(diagram_texts(&page, "f-alarm middle"), ["two holders"]);
 }

@@ -64,7 +64,7 @@ const STALE_LIST: &str = "{:index 0, :type :invoke, :f :txn, :process 0, :time 1
 {:index 5, :type :ok, :f :txn, :process 2, :time 6, :value [[:r 5 [1]] [:r 6 [1]]]}";
 
 #[test]
-fn transactions_are_recognised_and_judged_by_the_model_that_is_requested() {
+fn detects_transactions_and_checks_requested_model() {
     let folder = tempfile::tempdir().expect("a folder");
     let (code, output) = check(folder.path(), &["--json"], STALE_LIST);
     assert_eq!(code, 1, "{}", String::from_utf8_lossy(&output.stderr));
@@ -119,7 +119,7 @@ fn a_broken_foreign_history_is_refused_by_line_and_column() {
 }
 
 #[test]
-fn an_operation_that_is_refused_is_named_by_line_and_column() {
+fn rejected_operation_has_line_and_column() {
     let folder = tempfile::tempdir().expect("a folder");
     let wrong = STALE.replace(":f :read", ":f :peek");
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], &wrong);
@@ -146,7 +146,7 @@ fn several_registers_are_recognised() {
 }
 
 #[test]
-fn what_was_there_before_a_history_can_be_given() {
+fn accepts_initial_state_for_history() {
     let folder = tempfile::tempdir().expect("a folder");
     let reads = "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value 0}";
     let (code, output) = check(folder.path(), &["--spec", "cas-register"], reads);
@@ -196,7 +196,7 @@ fn long_history() -> String {
 
 /// A time limit that is exceeded after the first row ends the command, however far it is then.
 #[test]
-fn the_time_to_judge_includes_reading() {
+fn check_time_limit_includes_reading() {
     let folder = tempfile::tempdir().expect("a folder");
     let (code, output) = check(folder.path(), &["--check-time", "1ms"], &long_history());
     let said = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
@@ -208,7 +208,7 @@ fn the_time_to_judge_includes_reading() {
 }
 
 #[test]
-fn a_history_that_takes_too_long_keeps_nobody_from_the_next_one() {
+fn timeout_on_one_history_does_not_block_the_next() {
     let folder = tempfile::tempdir().expect("a folder");
     let broken = folder.path().join("broken.edn");
     std::fs::write(&broken, "{:process 0, :type").expect("written");
@@ -242,7 +242,7 @@ fn a_model_of_elle_that_is_not_checked_names_the_closest_ones() {
 }
 
 #[test]
-fn values_that_may_name_locks_need_a_specification_if_it_matters() {
+fn ambiguous_lock_values_require_specification() {
     let locks = |second: &str| {
         format!("[0 :invoke :acquire :a] [0 :ok :acquire :a] [1 :invoke :acquire {second}] [1 :ok :acquire {second}]")
     };

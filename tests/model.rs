@@ -233,7 +233,7 @@ fn a_report_directory_does_not_start_the_model_that_it_names() {
 }
 
 #[test]
-fn a_model_settles_the_values_of_a_table_and_hints_at_other_shapes() {
+fn model_infers_table_values_and_hints_at_other_shapes() {
     let stack = "if function == 'stash': return [((state or []) + [args['value']], None)]\n    \
                  if function == 'top': return [(state, state[-1] if state else None)]";
     let Some(project) = Project::new(stack) else { return };

@@ -12,13 +12,13 @@ const VALID: &str = include_str!("data/histories/excerpt-that-holds.txt");
 /// A working directory with two histories and a browser that records its URL.
 struct Project(tempfile::TempDir);
 
-struct Ended {
+struct CommandOutput {
     code: i32,
     out: String,
     err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     fn last_line(&self) -> &str {
         self.out.lines().last().unwrap_or_default()
     }
@@ -37,11 +37,11 @@ impl Project {
         self.0.path().canonicalize().expect("it exists").join(name)
     }
 
-    fn run(&self, line: &str) -> Ended {
+    fn run(&self, line: &str) -> CommandOutput {
         self.run_in(self.0.path(), line)
     }
 
-    fn run_in(&self, directory: &Path, line: &str) -> Ended {
+    fn run_in(&self, directory: &Path, line: &str) -> CommandOutput {
         let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
             .args(line.split_whitespace())
             .current_dir(directory)
@@ -52,7 +52,7 @@ impl Project {
             .expect("the binary runs");
         let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
         let code = output.status.code().expect("it exited");
-        Ended { code, out, err }
+        CommandOutput { code, out, err }
     }
 
     /// Returns the URL that the browser was given. The command does not wait for a slow browser, so this does.
@@ -186,7 +186,7 @@ fn rerun_gives_the_same_verdict_from_any_directory() {
             project.run(&format!("rerun runs/{name}/latest")),
             project.run_in(&dir, "rerun ."),
         ] {
-            let verdict = |ended: &Ended| (ended.code, ended.last_line().split("  ").next().map(str::to_owned));
+            let verdict = |ended: &CommandOutput| (ended.code, ended.last_line().split("  ").next().map(str::to_owned));
             assert_eq!(verdict(&again), verdict(&first), "{line}: {}", again.err);
         }
         assert!(!dir.join("runs").exists(), "{line}: new runs go beside the old one");
@@ -292,7 +292,7 @@ fn a_typo_in_any_kind_of_name_gets_a_suggestion() {
 }
 
 #[test]
-fn a_guess_is_rejected_at_once_with_its_remedy() {
+fn mistaken_usage_is_rejected_with_suggestion() {
     let project = Project::new();
     for (line, expected) in [
         ("run store.toml", "use '--system store.toml'"),
@@ -332,7 +332,7 @@ fn old_names_run_the_same_test_and_files_keep_them() {
 }
 
 #[test]
-fn a_replay_of_an_interrupted_run_does_not_suspect_its_files() {
+fn replay_of_interrupted_run_does_not_blame_its_files() {
     let project = Project::new();
     project.run("run --world simulation --seed 1 --time-limit 1 --nemesis none");
     let edit = |name: &str, from: &str, to: &str| {

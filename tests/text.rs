@@ -107,12 +107,12 @@ fn check_markdown(text: &str) {
     }
 }
 
-fn said(output: &Output) -> [String; 2] {
+fn output_texts(output: &Output) -> [String; 2] {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8(bytes.clone()).expect("text"))
 }
 
 #[test]
-fn every_way_out_keeps_text_text() {
+fn every_output_escapes_untrusted_text() {
     for text in ODD {
         check_log(&printed(text));
         check_log(&json(&quoted(text)));
@@ -156,7 +156,7 @@ fn check_commands(texts: &[&str]) {
             // The script below starts the tool from its own path.
             .env("TRIBUNAL_COMMAND", "tribunal")
             .output();
-        let said = said(&output.expect("the binary runs"));
+        let said = output_texts(&output.expect("the binary runs"));
         said.iter().for_each(|text| check_log(text));
         assert!(!said.concat().is_empty(), "{words:?}");
     }
@@ -193,7 +193,7 @@ fn check_report(run: &Path, texts: &[&str]) {
         .env("PATH", path_variable)
         .output();
     let expected = format!("rerun\0{}/findings/1/../..\0--trust\0", run.display());
-    assert_eq!(said(&output.expect("a shell")), [expected, String::new()]);
+    assert_eq!(output_texts(&output.expect("a shell")), [expected, String::new()]);
 }
 
 /// The text for etcd's issue tracker has the same lines, whatever strings the system under test returned.

@@ -190,7 +190,7 @@ fn members() -> BTreeMap<String, toml::Table> {
 }
 
 #[test]
-fn only_the_drawn_arrows_exist() {
+fn crate_dependencies_match_architecture() {
     let members = members();
     let drawn: BTreeMap<&str, &[&str]> = ARROWS.into_iter().collect();
     assert_eq!(
@@ -241,7 +241,7 @@ fn no_file_is_too_long() {
 }
 
 #[test]
-fn only_what_runs_for_real_uses_its_clock_and_threads() {
+fn only_real_world_code_uses_system_clock_and_threads() {
     let is_in = |name: &str, part: &str| name.starts_with(part) || name.contains(&format!("/{part}"));
     let mut exempt = Vec::new();
     for path in sources() {
@@ -307,7 +307,11 @@ fn no_crate_limits_the_log_level_at_compile_time() {
 /// exported histories, and the results that a process returns to its parent.
 #[test]
 fn the_command_line_prints_in_one_place() {
-    let may_print = ["src/cli/output.rs", "src/cli/export.rs", "src/cli/simulate/worker.rs"];
+    let may_print = [
+        "src/cli/console/output.rs",
+        "src/cli/check/export.rs",
+        "src/cli/simulate/worker.rs",
+    ];
     for path in sources().into_iter().filter(|path| path.starts_with("src")) {
         let text = fs::read_to_string(root().join(&path)).expect("a source file");
         let prints = ["io::stdout()", "io::stderr().lock()", "println(", "println!("];
@@ -315,7 +319,7 @@ fn the_command_line_prints_in_one_place() {
         let is_free = may_print.iter().any(|free| path == Path::new(free));
         assert!(
             is_free || found.is_none(),
-            "{}: {found:?} is for src/cli/output.rs",
+            "{}: {found:?} is for src/cli/console/output.rs",
             path.display()
         );
     }
@@ -353,13 +357,13 @@ fn uses_compat(line: &str) -> bool {
 }
 
 #[test]
-fn only_the_backends_know_which_one_a_run_has() {
+fn only_backend_code_branches_on_backend() {
     // These commands start a cluster without a run, or list what each world has.
     let without_a_run = [
         "runner/src/commands/doctor/",
         "runner/src/commands/quorum/",
         "src/cli/init",
-        "src/cli/list.rs",
+        "src/cli/info/list.rs",
     ];
     // A system file is parsed before any run exists.
     // A group of flags names the world that its command implies.
@@ -381,7 +385,7 @@ fn only_the_backends_know_which_one_a_run_has() {
 }
 
 #[test]
-fn nothing_uses_what_is_kept_for_earlier_releases() {
+fn product_code_does_not_use_compat_items() {
     for (path, lines) in runner_code() {
         if !path.contains("compat") && path != "runner/src/lib.rs" {
             let found = lines.iter().find(|line| uses_compat(line));
@@ -560,7 +564,7 @@ fn nothing_is_unfinished_or_ignored() {
 }
 
 #[test]
-fn the_history_format_is_documented_by_a_history() {
+fn documented_history_example_is_valid() {
     let text = fs::read_to_string(root().join("docs/reference/formats/history.md"))
         .expect("docs/reference/formats/history.md");
     let example = text

@@ -177,7 +177,7 @@ fn a_correct_store_passes_and_a_timeout_is_indeterminate() {
 }
 
 #[test]
-fn an_own_fault_is_injected_undone_and_named_in_the_finding() {
+fn custom_fault_is_injected_undone_and_named_in_finding() {
     let directory = TempDir::new().unwrap();
     let counter = Counter::default();
     let fault = Reset(Some(counter.clone()), Arc::default());
@@ -224,7 +224,7 @@ fn a_check_that_panics_is_a_harness_error() {
 }
 
 #[test]
-fn parts_that_do_not_fit_are_rejected_before_anything_starts() {
+fn rejects_incompatible_parts_before_start() {
     let directory = TempDir::new().unwrap();
     let counter = Counter::default();
     let base = || builder(&directory, &counter, 1.0);
@@ -270,7 +270,7 @@ fn registered_faults_are_selected_by_name_like_built_in_ones() {
 }
 
 #[test]
-fn an_own_check_applies_to_a_simulation_beside_the_built_in_one() {
+fn simulation_runs_custom_and_built_in_checks() {
     let directory = TempDir::new().unwrap();
     let check =
         Closure(|history: &History<'_>| CheckResult::violation("A write.", history.successful("write").take(1)));

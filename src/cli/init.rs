@@ -43,10 +43,15 @@ pub struct InitArgs {
     with: Vec<Part>,
 }
 
-fn shipped(name: &str) -> Result<Shipped, String> {
-    Shipped::named(name).copied().ok_or_else(|| {
-        let names: Vec<&str> = Shipped::ALL.iter().map(|shipped| shipped.name).collect();
-        format!("expected one of: {}", names.join(", "))
+#[derive(Debug, thiserror::Error)]
+#[error("expected one of: {}", .known.join(", "))]
+struct UnknownSystem {
+    known: Vec<&'static str>,
+}
+
+fn shipped(name: &str) -> Result<Shipped, UnknownSystem> {
+    Shipped::named(name).copied().ok_or_else(|| UnknownSystem {
+        known: Shipped::ALL.iter().map(|shipped| shipped.name).collect(),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The command line, with one file for each command.
+//! The command line, with one module for each command, grouped by topic.
 //!
 //! Results go to standard output, and progress and errors to standard error. The verdict is always the last line.
 //! `docs/reference/exit-codes.md` lists the exit codes. A usage error is 64, not clap's 2, which means *inconclusive*.
@@ -10,50 +10,24 @@
 )]
 
 #[macro_use]
-mod output;
+mod console;
 
-mod bare;
-mod bench;
-mod browser;
 mod campaign;
 mod check;
-mod child;
-mod cluster;
-mod crash_test;
-mod demo;
-mod doctor;
 mod exit;
 mod explore;
-mod export;
-mod follow;
-mod generate;
-mod help;
 mod ignored;
+mod info;
 mod init;
-mod interrupt;
-mod limits;
-mod list;
-mod maelstrom;
+mod live;
 #[cfg(test)]
 mod manual;
-mod merge;
-mod network;
-mod node;
-mod progress;
-mod quorum;
-mod rediscover;
+mod process;
+mod recorded;
 mod reference;
-mod replay;
-mod report;
-mod rerun;
-mod reseed;
-mod results;
 mod run;
-mod shrink;
 mod simulate;
-mod snapshot;
-mod terminal;
-mod tips;
+mod store;
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -64,7 +38,14 @@ use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::settings::{secrets, values};
 use tribunal_world_process::embedded;
 
+use self::campaign::merge;
+use self::console::output;
 use self::exit::{Exit, Fatal, usage};
+use self::info::{generate, help, list, tips};
+use self::live::{bench, cluster, crash_test, demo, doctor, maelstrom, quorum, rediscover};
+use self::process::{child, network};
+use self::recorded::{replay, report, rerun, shrink};
+use self::store::{node, snapshot};
 
 /// Exit code for a harness or a system that could not start.
 const EXIT_HARNESS: u8 = 4;
@@ -180,7 +161,7 @@ pub fn main() -> ExitCode {
 }
 
 fn execute() -> Exit {
-    let words = words().map_err(usage)?;
+    let words = command_line_arguments().map_err(usage)?;
     // The agent starts for every command on a node, so it skips the parser.
     if words.get(1).is_some_and(|verb| verb == tribunal_agent::VERB) {
         return Ok(tribunal_agent::main(&words[2..]));
@@ -188,7 +169,7 @@ fn execute() -> Exit {
     if words.get(1).is_some_and(|verb| verb == embedded::VERB) {
         return Ok(embedded::main(&words[2..])?);
     }
-    let color = color(&words);
+    let color = color_choice(&words);
     output::use_color(color);
     // A node takes etcd's flags, many of which are URLs.
     if words.get(1).is_some_and(|verb| verb != "node") {
@@ -255,7 +236,7 @@ fn execute() -> Exit {
 }
 
 /// Returns the words of the command line. Those of `tribunal node` may also be etcd's, and are translated.
-fn words() -> anyhow::Result<Vec<OsString>> {
+fn command_line_arguments() -> anyhow::Result<Vec<OsString>> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let is_node = words.get(1).is_some_and(|verb| verb == "node");
     let texts: Option<Vec<String>> = words.iter().map(|word| word.to_str().map(str::to_owned)).collect();
@@ -274,7 +255,7 @@ fn words() -> anyhow::Result<Vec<OsString>> {
 }
 
 /// Returns the value of `--color`. It is needed before parsing, for the help and for usage errors.
-fn color(words: &[OsString]) -> ColorChoice {
+fn color_choice(words: &[OsString]) -> ColorChoice {
     let words: Vec<&str> = words
         .iter()
         .map_while(|word| word.to_str().filter(|word| *word != "--"))
@@ -313,7 +294,7 @@ mod tests {
 
     /// Since 3.6, etcd makes snapshots ten times as often.
     #[test]
-    fn the_help_of_run_tells_the_defaults_of_each_system() {
+    fn run_help_shows_defaults_per_system() {
         let mut command = help::command();
         let run = command.find_subcommand_mut("run").expect("the verb");
         let help = run.render_long_help().to_string();

@@ -14,11 +14,11 @@ use crate::conformance::world::World;
 in_every_world! {
     real: crate::conformance::clock::Real, simulated: crate::conformance::clock::Simulated => [
         the_clock_never_goes_back,
-        a_sleep_is_as_long_as_it_says,
-        the_wall_shows_a_time_of_our_days,
+        sleep_lasts_requested_duration,
+        wall_clock_shows_plausible_date,
         random_streams_follow_their_labels_and_the_incarnation,
-        what_is_settled_outlives_its_process,
-        no_point_acts_by_itself,
+        settled_evidence_survives_process_exit,
+        fault_points_are_inactive_by_default,
     ]
 }
 
@@ -41,7 +41,7 @@ fn the_clock_never_goes_back<W: World>() {
     });
 }
 
-fn a_sleep_is_as_long_as_it_says<W: World>() {
+fn sleep_lasts_requested_duration<W: World>() {
     W::run(async |world| {
         let env = world.here();
         for micros in [0, 1, 999, 1_000, 20_001] {
@@ -54,7 +54,7 @@ fn a_sleep_is_as_long_as_it_says<W: World>() {
     });
 }
 
-fn the_wall_shows_a_time_of_our_days<W: World>() {
+fn wall_clock_shows_plausible_date<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let before = env.clock().wall();
@@ -81,7 +81,7 @@ fn random_streams_follow_their_labels_and_the_incarnation<W: World>() {
     });
 }
 
-fn what_is_settled_outlives_its_process<W: World>() {
+fn settled_evidence_survives_process_exit<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let said = ["first", "second", "third"].map(str::to_owned);
@@ -97,7 +97,7 @@ fn what_is_settled_outlives_its_process<W: World>() {
     });
 }
 
-fn no_point_acts_by_itself<W: World>() {
+fn fault_points_are_inactive_by_default<W: World>() {
     W::run(async |world| {
         let env = world.here();
         assert!((0..1000).all(|_| !env.buggify("conformance")));

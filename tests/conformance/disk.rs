@@ -15,23 +15,23 @@ use crate::conformance::world::World;
 
 in_every_world! {
     real: crate::conformance::disk::Real, volatile: crate::conformance::disk::Volatile, simulated: crate::conformance::disk::Simulated => [
-        a_mode_says_whether_the_file_is_there,
-        a_file_opened_to_read_is_not_written,
+        open_mode_decides_whether_file_must_exist,
+        read_only_file_rejects_writes,
         reads_are_short_only_at_the_end,
         writes_extend_and_leave_zeros_between,
         a_file_is_a_vector_of_bytes,
-        a_cut_file_grows_with_zeros,
-        everybody_sees_what_is_written,
+        truncated_file_extends_with_zeros,
+        writes_are_visible_through_all_handles,
         names_are_listed_sorted_and_without_folders,
-        a_rename_replaces,
-        what_is_not_there_is_not_found,
-        a_removed_file_is_there_for_who_has_it_open,
-        folders_are_made_with_those_above_them,
-        what_is_synced_survives,
-        any_handle_syncs_what_all_have_written,
+        rename_replaces_existing_file,
+        missing_file_returns_not_found,
+        removed_file_stays_usable_while_open,
+        creates_parent_directories,
+        synced_data_survives_restart,
+        sync_covers_writes_of_all_handles,
         a_rename_and_its_successor_survive_together,
         files_that_swap_their_names_survive,
-        a_removed_name_stays_gone,
+        removal_survives_restart,
     ]
 }
 
@@ -68,7 +68,7 @@ fn kind<T>(result: io::Result<T>) -> Option<ErrorKind> {
     result.err().map(|error| error.kind())
 }
 
-fn a_mode_says_whether_the_file_is_there<W: World>() {
+fn open_mode_decides_whether_file_must_exist<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -87,7 +87,7 @@ fn a_mode_says_whether_the_file_is_there<W: World>() {
     });
 }
 
-fn a_file_opened_to_read_is_not_written<W: World>() {
+fn read_only_file_rejects_writes<W: World>() {
     W::run(async |world| {
         let env = world.here();
         create(env.disk(), "a", b"as it was").await.expect("made");
@@ -163,7 +163,7 @@ fn a_file_is_a_vector_of_bytes<W: World>() {
     });
 }
 
-fn a_cut_file_grows_with_zeros<W: World>() {
+fn truncated_file_extends_with_zeros<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let file = env.disk().open("a", OpenMode::Create).await.expect("made");
@@ -180,7 +180,7 @@ fn a_cut_file_grows_with_zeros<W: World>() {
     });
 }
 
-fn everybody_sees_what_is_written<W: World>() {
+fn writes_are_visible_through_all_handles<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -209,7 +209,7 @@ fn names_are_listed_sorted_and_without_folders<W: World>() {
     });
 }
 
-fn a_rename_replaces<W: World>() {
+fn rename_replaces_existing_file<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -236,7 +236,7 @@ fn a_rename_replaces<W: World>() {
     });
 }
 
-fn what_is_not_there_is_not_found<W: World>() {
+fn missing_file_returns_not_found<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -249,7 +249,7 @@ fn what_is_not_there_is_not_found<W: World>() {
     });
 }
 
-fn a_removed_file_is_there_for_who_has_it_open<W: World>() {
+fn removed_file_stays_usable_while_open<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -266,7 +266,7 @@ fn a_removed_file_is_there_for_who_has_it_open<W: World>() {
     });
 }
 
-fn folders_are_made_with_those_above_them<W: World>() {
+fn creates_parent_directories<W: World>() {
     W::run(async |world| {
         let env = world.here();
         env.disk().create_dir("x/y/z").await.expect("made");
@@ -281,7 +281,7 @@ fn folders_are_made_with_those_above_them<W: World>() {
     });
 }
 
-fn what_is_synced_survives<W: World>() {
+fn synced_data_survives_restart<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let disk = env.disk();
@@ -307,7 +307,7 @@ fn what_is_synced_survives<W: World>() {
     });
 }
 
-fn any_handle_syncs_what_all_have_written<W: World>() {
+fn sync_covers_writes_of_all_handles<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let one = env.disk().open("a", OpenMode::Create).await.expect("made");
@@ -365,7 +365,7 @@ fn files_that_swap_their_names_survive<W: World>() {
     });
 }
 
-fn a_removed_name_stays_gone<W: World>() {
+fn removal_survives_restart<W: World>() {
     W::run(async |world| {
         let env = world.here();
         create(env.disk(), "a", b"a").await.expect("made");

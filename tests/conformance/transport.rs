@@ -19,17 +19,17 @@ in_every_world! {
     real: crate::conformance::transport::Real, simulated: crate::conformance::transport::Simulated => [
         a_call_is_answered,
         large_messages_pass,
-        calls_under_way_at_once_keep_their_answers,
+        concurrent_calls_get_their_own_responses,
         a_call_that_is_refused_was_not_executed,
         a_failed_call_is_indeterminate,
-        a_call_without_an_answer_is_given_up_and_executed_once,
+        unanswered_call_times_out_and_executes_once,
         a_call_to_a_member_that_dies_is_indeterminate,
-        a_member_that_is_back_answers,
+        restarted_member_responds,
         a_stream_keeps_its_order_in_both_directions,
-        a_stream_closed_here_ends_there_after_its_last_message,
-        a_stream_closed_there_ends_here_after_its_last_message,
-        a_stream_breaks_as_a_whole,
-        a_stream_that_nobody_serves_is_refused,
+        local_close_ends_remote_stream_after_last_message,
+        remote_close_ends_local_stream_after_last_message,
+        stream_breaks_in_both_directions,
+        stream_without_server_is_refused,
     ]
 }
 
@@ -64,7 +64,7 @@ fn large_messages_pass<W: World>() {
     });
 }
 
-fn calls_under_way_at_once_keep_their_answers<W: World>() {
+fn concurrent_calls_get_their_own_responses<W: World>() {
     W::run(async |world| {
         let calls: Vec<_> = (0..50_u8)
             .map(|number| {
@@ -118,7 +118,7 @@ fn a_failed_call_is_indeterminate<W: World>() {
     });
 }
 
-fn a_call_without_an_answer_is_given_up_and_executed_once<W: World>() {
+fn unanswered_call_times_out_and_executes_once<W: World>() {
     W::run(async |world| {
         // Opens the connection, so that the next call is certainly sent.
         call(world, THERE, "echo", b"").await.expect("answered");
@@ -160,7 +160,7 @@ fn a_call_to_a_member_that_dies_is_indeterminate<W: World>() {
     });
 }
 
-fn a_member_that_is_back_answers<W: World>() {
+fn restarted_member_responds<W: World>() {
     W::run(async |world| {
         assert_eq!(call(world, THERE, "echo", b"1").await.expect("answered"), "1");
         world.kill_there();
@@ -209,7 +209,7 @@ fn a_stream_keeps_its_order_in_both_directions<W: World>() {
     });
 }
 
-fn a_stream_closed_here_ends_there_after_its_last_message<W: World>() {
+fn local_close_ends_remote_stream_after_last_message<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let mut stream = env.transport().stream(THERE, "collect").await.expect("opened");
@@ -224,7 +224,7 @@ fn a_stream_closed_here_ends_there_after_its_last_message<W: World>() {
     });
 }
 
-fn a_stream_closed_there_ends_here_after_its_last_message<W: World>() {
+fn remote_close_ends_local_stream_after_last_message<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let mut stream = env.transport().stream(THERE, "burst").await.expect("opened");
@@ -236,7 +236,7 @@ fn a_stream_closed_there_ends_here_after_its_last_message<W: World>() {
     });
 }
 
-fn a_stream_breaks_as_a_whole<W: World>() {
+fn stream_breaks_in_both_directions<W: World>() {
     W::run(async |world| {
         let env = world.here();
         let mut stream = env.transport().stream(THERE, "sit").await.expect("opened");
@@ -260,7 +260,7 @@ fn a_stream_breaks_as_a_whole<W: World>() {
     });
 }
 
-fn a_stream_that_nobody_serves_is_refused<W: World>() {
+fn stream_without_server_is_refused<W: World>() {
     W::run(async |world| {
         let env = world.here();
         for to in [DOWN, UNKNOWN] {

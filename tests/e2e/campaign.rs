@@ -38,7 +38,7 @@ fn tribunal(folder: &TempDir, words: &[&str]) -> Output {
     command.output().expect("the binary runs")
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!(
         "{}\n{}",
         String::from_utf8_lossy(&output.stdout),
@@ -50,7 +50,7 @@ fn summary(folder: &TempDir, name: &str) -> CampaignSummary {
     CampaignSummary::load(&folder.path().join(name).join("summary.json")).expect("a summary")
 }
 
-fn seen(summary: &CampaignSummary, status: FailureStatus) -> Vec<&str> {
+fn failures_with_status(summary: &CampaignSummary, status: FailureStatus) -> Vec<&str> {
     let failures = summary.failures.iter().filter(|failure| failure.status == status);
     failures.map(|failure| failure.id.as_str()).collect()
 }
@@ -76,14 +76,14 @@ fn verdicts(summary: &CampaignSummary) -> String {
 }
 
 #[test]
-fn shards_come_to_the_same_and_only_what_is_new_is_new() {
+fn merged_shards_match_unsharded_run_and_report_only_new_failures() {
     let folder = tempfile::tempdir().expect("a folder");
     file(&folder, "one.toml", "ack-before-quorum");
     let whole = tribunal(&folder, &["campaign", "one.toml", "--out", "whole"]);
-    assert_eq!(whole.status.code(), Some(1), "{}", said(&whole));
+    assert_eq!(whole.status.code(), Some(1), "{}", output_text(&whole));
     let first = summary(&folder, "whole");
     assert_eq!(first.outcome, RunOutcome::Violation);
-    let new = seen(&first, FailureStatus::New);
+    let new = failures_with_status(&first, FailureStatus::New);
     assert!(!new.is_empty() && new.iter().all(|id| !id.contains("seed")), "{new:?}");
     assert!(
         first.cases[0].failing == 0 && first.cases[1].failing == 2,
@@ -107,11 +107,11 @@ fn shards_come_to_the_same_and_only_what_is_new_is_new() {
             &out,
         ];
         let part = tribunal(&folder, &words);
-        assert_eq!(part.status.code(), Some(0), "{}", said(&part));
+        assert_eq!(part.status.code(), Some(0), "{}", output_text(&part));
     }
     let merge = ["merge", "shard-1", "shard-2", "shard-3", "--out", "merged"];
     let merged = tribunal(&folder, &merge);
-    assert_eq!(merged.status.code(), Some(1), "{}", said(&merged));
+    assert_eq!(merged.status.code(), Some(1), "{}", output_text(&merged));
     let together = summary(&folder, "merged");
     assert_eq!(verdicts(&together), verdicts(&first));
     // The directories of failing runs were copied, too.
@@ -132,8 +132,17 @@ fn shards_come_to_the_same_and_only_what_is_new_is_new() {
     ];
     let next = tribunal(&folder, &words);
     let second = summary(&folder, "next");
-    assert_eq!(seen(&second, FailureStatus::Known), new, "{}", said(&next));
-    assert!(!seen(&second, FailureStatus::New).is_empty(), "{}", said(&next));
+    assert_eq!(
+        failures_with_status(&second, FailureStatus::Known),
+        new,
+        "{}",
+        output_text(&next)
+    );
+    assert!(
+        !failures_with_status(&second, FailureStatus::New).is_empty(),
+        "{}",
+        output_text(&next)
+    );
 
     damaged_shards_are_named(&folder, &first);
 }
@@ -160,16 +169,16 @@ fn damaged_shards_are_named(folder: &TempDir, whole: &CampaignSummary) {
     let rest = summary(folder, "rest");
     let problems = rest.problems.join("\n");
     for expected in ["foreign", "shard 2/3 is missing", "shard-1/runs.jsonl:1: "] {
-        assert!(problems.contains(expected), "{expected}: {}", said(&merged));
+        assert!(problems.contains(expected), "{expected}: {}", output_text(&merged));
     }
     let runs = |summary: &CampaignSummary| summary.cases.iter().map(|case| case.runs).sum::<u64>();
     assert!(runs(&rest) > 0 && runs(&rest) < runs(whole));
     let nothing = tribunal(folder, &["merge", "foreign"]);
-    assert_eq!(nothing.status.code(), Some(64), "{}", said(&nothing));
+    assert_eq!(nothing.status.code(), Some(64), "{}", output_text(&nothing));
 }
 
 #[test]
-fn a_campaign_goes_on_where_it_stopped_and_takes_no_other_folder() {
+fn campaign_resumes_and_rejects_unrelated_directory() {
     let folder = tempfile::tempdir().expect("a folder");
     file(&folder, "c.toml", "");
     let words = ["campaign", "c.toml", "--out", "out", "--json"];
@@ -179,7 +188,7 @@ fn a_campaign_goes_on_where_it_stopped_and_takes_no_other_folder() {
         summary.cases.iter().map(|case| case.runs).sum::<u64>(),
         4,
         "{}",
-        said(&first)
+        output_text(&first)
     );
 
     // As if the campaign had been killed while it wrote the last line.
@@ -187,18 +196,26 @@ fn a_campaign_goes_on_where_it_stopped_and_takes_no_other_folder() {
     let text = fs::read_to_string(&lines).expect("lines");
     fs::write(&lines, &text[..text.len() - 20]).expect("writes");
     let again = tribunal(&folder, &words);
-    assert!(said(&again).contains("3 already done"), "{}", said(&again));
+    assert!(
+        output_text(&again).contains("3 already done"),
+        "{}",
+        output_text(&again)
+    );
     assert_eq!(fs::read_to_string(&lines).expect("lines").lines().count(), 4);
 
     let other = tribunal(&folder, &["campaign", "c.toml", "--block", "2", "--out", "out"]);
-    assert_eq!(other.status.code(), Some(64), "{}", said(&other));
-    assert!(said(&other).contains("its seed block is 1"), "{}", said(&other));
+    assert_eq!(other.status.code(), Some(64), "{}", output_text(&other));
+    assert!(
+        output_text(&other).contains("its seed block is 1"),
+        "{}",
+        output_text(&other)
+    );
     let taken = tribunal(&folder, &["campaign", "c.toml", "--out", "."]);
-    assert_eq!(taken.status.code(), Some(64), "{}", said(&taken));
+    assert_eq!(taken.status.code(), Some(64), "{}", output_text(&taken));
 }
 
 #[test]
-fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
+fn reports_campaign_error_position_before_start() {
     let folder = tempfile::tempdir().expect("a folder");
     for (text, expected) in [
         ("[[runs]]\nworkload = \"regster\"\n", "c.toml:2:12: "),
@@ -224,15 +241,19 @@ fn a_mistake_in_a_file_is_reported_where_it_stands_before_anything_starts() {
     ] {
         fs::write(folder.path().join("c.toml"), text).expect("writes");
         let output = tribunal(&folder, &["campaign", "c.toml"]);
-        assert_eq!(output.status.code(), Some(64), "{text}: {}", said(&output));
-        assert!(said(&output).contains(expected), "{text}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(64), "{text}: {}", output_text(&output));
+        assert!(
+            output_text(&output).contains(expected),
+            "{text}: {}",
+            output_text(&output)
+        );
     }
     assert!(!folder.path().join("runs").exists());
 }
 
 /// The files in `campaigns` are valid. Only the bundled store is installed here, and nothing is built.
 #[test]
-fn the_ready_files_can_be_run() {
+fn shipped_campaign_files_are_runnable() {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("campaigns");
     let mut names: Vec<String> = fs::read_dir(&files)
         .expect("the folder")
@@ -264,7 +285,11 @@ fn the_ready_files_can_be_run() {
             true => (64, "3.5"),
             false => (0, ".append"),
         };
-        assert_eq!(output.status.code(), Some(code), "{name}: {}", said(&output));
-        assert!(said(&output).contains(expected), "{name}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(code), "{name}: {}", output_text(&output));
+        assert!(
+            output_text(&output).contains(expected),
+            "{name}: {}",
+            output_text(&output)
+        );
     }
 }

@@ -149,7 +149,7 @@ fn loss_that_does_not_repeat_is_a_finding() {
 }
 
 #[test]
-fn a_test_that_is_too_short_names_a_longer_time() {
+fn too_short_test_suggests_longer_time_limit() {
     let Some(directory) = stores() else { return };
     let (code, output) = tribunal(&directory, "crash-test --system stores.toml --time-limit 1ms");
     assert!(code == 3 && output.contains("--time-limit 30s"), "{output}");

@@ -196,7 +196,7 @@ for line in sys.stdin:
 }
 
 #[test]
-fn the_habits_of_real_nodes_get_the_right_verdict() {
+fn quirks_of_real_nodes_get_correct_verdict() {
     let cases = [
         (
             "-w kafka",
@@ -291,7 +291,7 @@ fn misbehaving(lines: &str) -> (i32, Report) {
 }
 
 #[test]
-fn what_a_node_does_wrong_stays_with_it_and_is_named() {
+fn node_misbehavior_is_contained_and_reported() {
     let (code, report) = misbehaving("read -r line; echo 'it fell over' >&2; exit 3");
     let (verdict, said) = detail(&report, "no-crash");
     assert_eq!((code, verdict), (1, Outcome::Fail), "{said}");
@@ -369,7 +369,7 @@ fn nothing_outlives_an_interrupted_test() {
 }
 
 #[test]
-fn a_test_that_cannot_begin_says_why() {
+fn startup_failure_reports_its_cause() {
     let folder = tempfile::tempdir().expect("a folder");
     for (arguments, expected) in [
         (&["--bin", "/nosuch/node"][..], "cannot find the program /nosuch/node"),

@@ -30,7 +30,7 @@ fn tribunal(folder: &Path, arguments: &[&str]) -> (i32, String) {
 }
 
 /// Returns true if a program is installed; otherwise prints that the test is skipped.
-fn has(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let is_there = Command::new(program)
         .arg(if program == "go" { "version" } else { "--version" })
         .output()
@@ -88,28 +88,28 @@ fn passes_from_the_start(lang: &str) {
 
 #[test]
 fn a_toy_in_python_passes_without_editing_a_file() {
-    if has("python3") {
+    if is_installed("python3") {
         passes_from_the_start("python");
     }
 }
 
 #[test]
 fn a_toy_in_go_passes_without_editing_a_file() {
-    if has("go") {
+    if is_installed("go") {
         passes_from_the_start("go");
     }
 }
 
 #[test]
 fn a_toy_in_rust_passes_without_editing_a_file() {
-    if has("cargo") {
+    if is_installed("cargo") {
         passes_from_the_start("rust");
     }
 }
 
 #[test]
-fn each_lie_is_found() {
-    if !has("python3") {
+fn detects_each_injected_client_error() {
+    if !is_installed("python3") {
         return;
     }
     let folder = toy("python");
@@ -136,7 +136,7 @@ fn each_lie_is_found() {
 /// `doctor` explains typical mistakes, each made in a toy store that is otherwise correct.
 #[test]
 fn doctor_names_each_planted_mistake() {
-    if !has("python3") {
+    if !is_installed("python3") {
         return;
     }
     doctor_says(&[
@@ -205,7 +205,7 @@ fn doctor_names_each_planted_mistake() {
 /// Invalid output of a client does no harm, and is reported with its beginning.
 #[test]
 fn a_client_that_breaks_the_protocol_is_named() {
-    if !has("python3") {
+    if !is_installed("python3") {
         return;
     }
     let print = "    print(json.dumps({\"src\"";
@@ -259,8 +259,8 @@ fn run_with(folder: &Path, nemesis: &str, seconds: u32) -> (i32, String) {
 }
 
 #[test]
-fn a_report_shows_who_led_and_whether_the_nodes_hold_the_same() {
-    if !has("python3") {
+fn report_shows_leaders_and_replica_agreement() {
+    if !is_installed("python3") {
         return;
     }
     let folder = toy("python");
@@ -289,7 +289,7 @@ fn a_report_shows_who_led_and_whether_the_nodes_hold_the_same() {
 #[test]
 #[ignore = "full tier: a run for each kind of damage"]
 fn a_store_must_notice_damaged_files_and_may_refuse_them() {
-    if !has("python3") {
+    if !is_installed("python3") {
         return;
     }
     let folder = toy("python");
@@ -343,8 +343,8 @@ impl Drop for Started<'_> {
 /// A store that is already running is tested as it is, with faults by
 /// the commands in its file. The test starts the toy store by hand.
 #[test]
-fn nodes_that_run_already_are_faulted_by_commands_of_their_own() {
-    if !has("python3") {
+fn already_running_nodes_use_custom_fault_commands() {
+    if !is_installed("python3") {
         return;
     }
     let folder = toy("python");

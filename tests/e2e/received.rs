@@ -34,17 +34,17 @@ const ENDS_WITHIN: Duration = Duration::from_secs(600);
 const MEMORY_MAX: u64 = 1 << 30;
 
 /// The exit code and the output of a command.
-struct Ended {
+struct CommandOutput {
     code: Option<i32>,
     said: String,
 }
 
 /// Runs the tool in `place`, without the environment of a CI service.
-fn tribunal(place: &Path, words: &[&str]) -> Ended {
+fn tribunal(place: &Path, words: &[&str]) -> CommandOutput {
     tribunal_with(place, words, |command| command)
 }
 
-fn tribunal_with(place: &Path, words: &[&str], more: impl FnOnce(&mut Command) -> &mut Command) -> Ended {
+fn tribunal_with(place: &Path, words: &[&str], more: impl FnOnce(&mut Command) -> &mut Command) -> CommandOutput {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let output = || Stdio::from(log.reopen().expect("the file"));
     let mut command = Command::new(crate::support::program());
@@ -76,7 +76,7 @@ fn tribunal_with(place: &Path, words: &[&str], more: impl FnOnce(&mut Command) -
     log.reopen()
         .and_then(|mut log| log.read_to_string(&mut said))
         .expect("text");
-    Ended {
+    CommandOutput {
         code: status.code(),
         said,
     }
@@ -113,11 +113,11 @@ static SENT: LazyLock<TempDir> = LazyLock::new(|| {
 });
 
 /// A folder that was received, next to a program and a file of the user.
-struct Place {
+struct UntrustedDirectory {
     folder: TempDir,
 }
 
-impl Place {
+impl UntrustedDirectory {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let own = folder.path().join("own");
@@ -178,7 +178,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_program_is_started_only_if_the_command_line_names_it() {
-    let place = Place::new();
+    let place = UntrustedDirectory::new();
     let program = format!("etcd:{}", place.own("etcd"));
     place.change(
         "run/run.json",
@@ -201,8 +201,8 @@ fn a_program_is_started_only_if_the_command_line_names_it() {
 }
 
 #[test]
-fn only_settings_of_a_run_are_taken_from_it() {
-    let place = Place::new();
+fn untrusted_directory_supplies_only_run_settings() {
+    let place = UntrustedDirectory::new();
     for (flag, value) in [
         ("trace", place.own("file")),
         ("runs-dir", place.own("runs")),
@@ -220,8 +220,8 @@ fn only_settings_of_a_run_are_taken_from_it() {
 }
 
 #[test]
-fn no_link_leads_out_of_a_folder() {
-    let place = Place::new();
+fn symlinks_cannot_escape_run_directory() {
+    let place = UntrustedDirectory::new();
     let own = place.own_files();
     for name in ["summary.md.partial", "report.html", "junit.xml"] {
         let link = place.path().join("run").join(name);
@@ -259,8 +259,8 @@ fn no_link_leads_out_of_a_folder() {
 }
 
 #[test]
-fn numbers_that_nobody_counts_up_to_end_with_a_message() {
-    let place = Place::new();
+fn rejects_huge_numbers_with_message() {
+    let place = UntrustedDirectory::new();
     place.change("run/report.json", "\"nodes\": 3", "\"nodes\": 1000000000000000000");
     place.change(
         "run/simulation.json",
@@ -295,8 +295,8 @@ fn numbers_that_nobody_counts_up_to_end_with_a_message() {
 }
 
 #[test]
-fn results_are_their_owners_alone_except_for_a_ci_service() {
-    let place = Place::new();
+fn results_are_owner_only_except_in_ci() {
+    let place = UntrustedDirectory::new();
     let readers = |name: &str, file: &str| {
         let path = place.path().join(name);
         let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o044;
@@ -314,8 +314,8 @@ fn results_are_their_owners_alone_except_for_a_ci_service() {
 }
 
 #[test]
-fn every_file_is_judged_after_some_are_over_their_limit() {
-    let place = Place::new();
+fn checks_remaining_files_after_one_exceeds_limit() {
+    let place = UntrustedDirectory::new();
     // Nobody writes to these pipes, so the command waits until the time is over.
     let files = ["a", "b", "c", "d"];
     for name in files {
@@ -328,8 +328,8 @@ fn every_file_is_judged_after_some_are_over_their_limit() {
 
 /// Without a home directory, versions of etcd are not looked for in folders to which anybody can write.
 #[test]
-fn no_program_is_taken_from_the_folder_for_temporary_files() {
-    let place = Place::new();
+fn never_runs_program_from_temp_directory() {
+    let place = UntrustedDirectory::new();
     let binary = place.path().join("tribunal-peers/3.4.99/etcd");
     fs::create_dir_all(binary.parent().expect("a folder")).expect("makes folders");
     fs::copy(place.own("etcd"), &binary).expect("copies");
@@ -361,7 +361,7 @@ const NUMBERS: [&str; 7] = [
 /// changes nothing else, starts no program, and ends within its memory limit, without a panic.
 #[test]
 #[ignore = "full tier: tries many changed directories"]
-fn changed_folders_do_no_harm() {
+fn tampered_directories_are_handled_safely() {
     let commands = [
         &["report", "run"][..],
         &["check", "run", "--check-time=2s"],
@@ -379,7 +379,7 @@ fn changed_folders_do_no_harm() {
 
 fn change_and_run(seed: u64, words: &[&str]) {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-    let place = Place::new();
+    let place = UntrustedDirectory::new();
     let own = place.own_files();
     let folder = place.path().join(if words[0] == "merge" { "campaign" } else { "run" });
     let changes: Vec<String> = (0..rng.random_range(1..=3))
@@ -395,7 +395,7 @@ fn change_and_run(seed: u64, words: &[&str]) {
 }
 
 /// Changes one file of the folder, and describes the change.
-fn change(place: &Place, folder: &Path, rng: &mut ChaCha8Rng) -> String {
+fn change(place: &UntrustedDirectory, folder: &Path, rng: &mut ChaCha8Rng) -> String {
     let mut files = Vec::new();
     collect(folder, &mut files);
     files.sort();
@@ -437,7 +437,7 @@ fn change(place: &Place, folder: &Path, rng: &mut ChaCha8Rng) -> String {
 }
 
 /// Replaces a number or string in JSON by another one.
-fn another_value(place: &Place, text: &str, rng: &mut ChaCha8Rng) -> (String, Vec<u8>) {
+fn another_value(place: &UntrustedDirectory, text: &str, rng: &mut ChaCha8Rng) -> (String, Vec<u8>) {
     let is_number = |c: char| c.is_ascii_digit();
     let strings = [
         place.own("file"),

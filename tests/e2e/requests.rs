@@ -86,7 +86,7 @@ fn run(more: &[&str]) -> Report {
 }
 
 #[test]
-fn members_that_come_to_differ_are_reported_with_the_request_that_did_it() {
+fn divergence_is_reported_with_causing_request() {
     let report = run(&["--defect=refused-by-one-member", "--time-limit=60s"]);
     let first = report.findings.first().expect("it is found");
     assert_eq!(first.class, AnomalyClass::MembersDiffer, "{}", first.sentence);
@@ -106,7 +106,7 @@ fn members_that_come_to_differ_are_reported_with_the_request_that_did_it() {
 /// Every etcd before 3.7 has the same bug as the planted one (issue 18667).
 #[test]
 #[ignore = "full tier: waits for a rare request"]
-fn members_of_an_unmodified_etcd_come_to_differ() {
+fn replicas_of_an_unmodified_etcd_diverge() {
     let version = Command::new("etcd").arg("--version").output();
     let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let is_known = |version: &String| ["3.4.", "3.5.", "3.6."].iter().any(|known| version.contains(known));
@@ -135,7 +135,7 @@ fn members_of_the_healthy_store_agree() {
 }
 
 #[test]
-fn versions_that_cannot_be_had_are_refused_before_the_start() {
+fn rejects_unavailable_versions_before_start() {
     let output = tribunal(&["run", "--system=etcd:3.4.1"]);
     assert_eq!(output.status.code(), Some(64), "{}", text(&output));
     let expected = "only 3.5.0 and later can be built";

@@ -166,7 +166,7 @@ fn a_stale_listing_is_a_violation() {
 }
 
 #[test]
-fn a_put_that_is_cut_is_indeterminate() {
+fn put_with_dropped_connection_is_indeterminate() {
     let Some(bucket) = Bucket::start("cuts") else { return };
     let report = bucket.run("", "--keys 2", 0);
     assert!(report.operations.iter().any(|counts| counts.info > 0));

@@ -11,7 +11,7 @@ use crate::reference_store::{copy_store, tribunal};
 use crate::support::program;
 
 #[test]
-fn flags_and_claims_narrow_the_draw() {
+fn flags_and_claims_restrict_search_space() {
     let Some(dir) = copy_store("search.tolerates.power_failures = false") else {
         return;
     };

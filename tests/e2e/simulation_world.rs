@@ -51,7 +51,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// A seed that is run in two processes leaves the same bytes; another seed leaves others.
 #[test]
-fn a_seed_is_the_same_run_in_every_process_and_place() {
+fn seed_determines_run_across_processes_and_directories() {
     let run = |seed: &str| {
         let runs = tempfile::tempdir().expect("a folder");
         let path = runs.path().display().to_string();
@@ -138,7 +138,7 @@ fn a_planted_bug_is_found_replayed_and_shrunk() {
 }
 
 #[test]
-fn what_cannot_be_replayed_is_refused_by_name_and_version() {
+fn rejects_unreplayable_run_with_name_and_version() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("simulation.json");
     let dir = folder.path().display().to_string();
@@ -180,7 +180,7 @@ fn what_cannot_be_replayed_is_refused_by_name_and_version() {
 }
 
 #[test]
-fn seeds_that_are_none_are_refused() {
+fn rejects_invalid_seeds() {
     for words in [
         &["simulate", "--seeds=5..2"][..],
         &["simulate", "--seeds=a..b"],
@@ -195,7 +195,7 @@ fn seeds_that_are_none_are_refused() {
 }
 
 /// Returns the summary of a short sweep with these flags, in which no seed may fail.
-fn swept(flags: &[&str]) -> SweepSummary {
+fn passing_sweep_summary(flags: &[&str]) -> SweepSummary {
     let runs = tempfile::tempdir().expect("a folder");
     let runs_dir = format!("--runs-dir={}", runs.path().display());
     let output = tribunal(&[&["simulate", "--json", &runs_dir], flags].concat());
@@ -211,8 +211,8 @@ fn swept(flags: &[&str]) -> SweepSummary {
 /// Nothing is lost while members are added and removed under other faults, disks lie, and their nodes are replaced. The
 /// sweep is short and has only such faults.
 #[test]
-fn members_come_and_go() {
-    let summary = swept(&[
+fn simulation_adds_and_removes_members() {
+    let summary = passing_sweep_summary(&[
         "--seeds=1..3",
         "--nodes=3",
         "--time-limit=20s",
@@ -226,8 +226,8 @@ fn members_come_and_go() {
 /// The point at which a cut log is repaired is only passed in recovery after a crash has cut one: power fails, and
 /// fails again during the repair. If the random draws ever change, another seed is needed.
 #[test]
-fn power_fails_again_while_a_cut_log_is_mended() {
-    let summary = swept(&[
+fn survives_power_failure_during_torn_log_repair() {
+    let summary = passing_sweep_summary(&[
         "--seeds=9..9",
         "--nodes=3",
         "--time-limit=15s",
@@ -241,7 +241,7 @@ fn power_fails_again_while_a_cut_log_is_mended() {
 
 /// The model explains all events of a run's nodes, unless the store has a planted bug.
 #[test]
-fn a_run_is_explained_by_the_model_and_a_planted_bug_is_not() {
+fn run_conforms_to_model_unless_bug_is_planted() {
     let runs = tempfile::tempdir().expect("a folder");
     let path = format!("--runs-dir={}", runs.path().display());
     let validate = |more: &[&str]| {

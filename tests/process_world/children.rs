@@ -24,14 +24,14 @@ fn sleeper(spawner: &Spawner, directory: &Path) -> Child {
     spawner.start(launch(directory, "sleep", &["1000"])).expect("a child")
 }
 
-fn ending(child: &mut Child) -> Ending {
+fn wait_for_exit(child: &mut Child) -> Ending {
     eventually("the child ends", || child.poll().is_some());
     child.poll().expect("it has ended")
 }
 
 /// Returns true if a process exists and is not a zombie. Its command line would not tell: that is also empty for a
 /// moment during `exec`, when the process already has its new name.
-fn runs(process: Process) -> bool {
+fn is_running(process: Process) -> bool {
     let status = fs::read_to_string(format!("/proc/{}/status", process.pid));
     status.is_ok_and(|status| !status.contains("State:\tZ")) && process.is_current()
 }
@@ -44,7 +44,7 @@ fn wait_until_started(process: Process, program: &str) {
 }
 
 #[test]
-fn a_stopped_child_is_seen_to_be_stopped_and_a_killed_one_to_be_killed() {
+fn detects_stopped_and_killed_children() {
     let directory = tempfile::tempdir().expect("a directory");
     let spawner = Spawner::new(tribunal()).expect("a thread");
     let mut child = sleeper(&spawner, directory.path());
@@ -63,7 +63,7 @@ fn a_stopped_child_is_seen_to_be_stopped_and_a_killed_one_to_be_killed() {
     assert_eq!(child.poll(), None);
 
     child.signal(Signal::SIGKILL).expect("sent");
-    assert_eq!(ending(&mut child).signal(), Some(9));
+    assert_eq!(wait_for_exit(&mut child).signal(), Some(9));
     assert!(!process.is_current(), "its pid is free");
     assert!(
         matches!(child.signal(Signal::SIGKILL), Err(WorldError::Signal { .. })),
@@ -91,7 +91,7 @@ fn a_program_that_cannot_be_executed_says_so_in_its_log() {
         (not_executable.to_str().expect("text"), CANNOT_EXECUTE),
     ] {
         let mut child = spawner.start(launch(directory.path(), program, &[])).expect("a child");
-        assert_eq!(ending(&mut child).code(), Some(i32::from(code)), "{program}");
+        assert_eq!(wait_for_exit(&mut child).code(), Some(i32::from(code)), "{program}");
         let log = fs::read_to_string(directory.path().join("log")).expect("a log");
         assert!(log.lines().last().is_some_and(|line| line.contains(program)), "{log}");
     }
@@ -106,7 +106,7 @@ fn output_and_errors_are_appended_to_the_log_and_settings_of_etcd_do_not_leak_in
         let mut child = spawner
             .start(launch(directory.path(), "sh", &["-c", &script]))
             .expect("a child");
-        assert_eq!(ending(&mut child).code(), Some(7));
+        assert_eq!(wait_for_exit(&mut child).code(), Some(7));
     }
     let log = fs::read_to_string(directory.path().join("log")).expect("a log");
     assert_eq!(log, "one\none\ntwo\ntwo\n");
@@ -123,7 +123,7 @@ fn a_log_that_cannot_be_opened_is_an_error_with_its_path() {
 }
 
 #[test]
-fn a_trampoline_whose_parent_is_another_one_does_not_become_the_program() {
+fn trampoline_with_wrong_parent_does_not_exec() {
     let other = std::process::id() + 1;
     let output = Command::new(tribunal())
         .args(["__child", "--parent", &other.to_string(), "--", "echo", "started"])
@@ -143,7 +143,7 @@ fn children_die_with_their_spawner() {
     }
     drop(spawner);
     for child in &mut children {
-        assert_eq!(ending(child).signal(), Some(9));
+        assert_eq!(wait_for_exit(child).signal(), Some(9));
     }
 }
 
@@ -175,13 +175,13 @@ fn a_killed_tool_leaves_no_child() {
         .take(TOOLS_CHILDREN)
         .collect();
     assert_eq!(children.len(), TOOLS_CHILDREN);
-    assert!(children.iter().all(|child| runs(*child)));
+    assert!(children.iter().all(|child| is_running(*child)));
 
     let pid = Pid::from_raw(i32::try_from(tool.id()).expect("a pid"));
     kill(pid, Signal::SIGKILL).expect("sent");
     tool.wait().expect("reaped");
     for child in children {
-        eventually("the child is gone", || !runs(child));
+        eventually("the child is gone", || !is_running(child));
     }
 }
 
@@ -204,7 +204,7 @@ fn act_as_tool(directory: &Path) {
 }
 
 /// Starts a sweep in virtual time whose only job works on a seed for hours, and returns both processes.
-fn sweep_at_work(directory: &Path) -> (std::process::Child, Process) {
+fn start_sweep(directory: &Path) -> (std::process::Child, Process) {
     let mut sweep = Command::new(tribunal())
         .args(["simulate", "--seeds=1..9", "--time-limit=4h", "--jobs=1", "--runs-dir"])
         .arg(directory)
@@ -239,17 +239,17 @@ fn sweep_at_work(directory: &Path) -> (std::process::Child, Process) {
 #[test]
 fn a_killed_sweep_leaves_no_job_behind() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (mut sweep, job) = sweep_at_work(directory.path());
+    let (mut sweep, job) = start_sweep(directory.path());
     sweep.kill().expect("killed");
     sweep.wait().expect("reaped");
-    eventually("the job ends, long before its seed does", || !runs(job));
+    eventually("the job ends, long before its seed does", || !is_running(job));
 }
 
 /// The signal reaches only the sweep, as from a service manager; Ctrl-C would reach the jobs, too.
 #[test]
-fn a_sweep_that_is_told_to_end_ends_with_its_job() {
+fn terminated_sweep_stops_its_worker() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (mut sweep, job) = sweep_at_work(directory.path());
+    let (mut sweep, job) = start_sweep(directory.path());
     let pid = Pid::from_raw(i32::try_from(sweep.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("sent");
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -259,5 +259,5 @@ fn a_sweep_that_is_told_to_end_ends_with_its_job() {
     sweep.kill().expect("killed, if it had not ended");
     let status = sweep.wait().expect("reaped");
     assert_eq!(status.code(), Some(130), "it ended by itself");
-    assert!(!runs(job));
+    assert!(!is_running(job));
 }

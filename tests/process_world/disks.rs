@@ -146,13 +146,13 @@ impl Program {
         self.ends();
     }
 
-    fn below(&self, name: &str) -> PathBuf {
+    fn backing_path(&self, name: &str) -> PathBuf {
         self.folder.path().join("data").join(name)
     }
 
     /// Returns the durable contents of a file.
     fn durable(&self, name: &str) -> Option<String> {
-        fs::read_to_string(self.below(name)).ok()
+        fs::read_to_string(self.backing_path(name)).ok()
     }
 
     fn log(&self) -> String {
@@ -185,7 +185,7 @@ fn a_killed_program_loses_what_it_never_synced() {
 }
 
 #[test]
-fn a_program_that_ends_by_itself_or_is_asked_to_loses_nothing() {
+fn clean_exit_loses_no_writes() {
     let Some(mut program) = Program::start("echo kept > a; exit 3", &Faults::default()) else {
         return;
     };
@@ -243,7 +243,7 @@ fn slow_syncs_begin_and_end() {
 #[test]
 fn unreadable_sectors_begin_and_end() {
     let Some(shell) = Program::shell() else { return };
-    fs::write(shell.below("a"), "x\n").expect("written");
+    fs::write(shell.backing_path("a"), "x\n").expect("written");
     shell.set(|faults| faults.unreadable_sectors = 4);
     shell.fails("cat a", "Input/output error");
     shell.set(|_| ());
@@ -325,7 +325,7 @@ fn another_user_owns_what_it_creates_and_nothing_else() {
     shell.fails(&other("cat secret"), "Permission denied");
     shell.fails(&other("touch new"), "Permission denied");
     for (name, mode) in [("f", 0o666), ("d", 0o777), ("l", 0o777), ("p", 0o666)] {
-        let made = fs::symlink_metadata(shell.below("own").join(name)).expect(name);
+        let made = fs::symlink_metadata(shell.backing_path("own").join(name)).expect(name);
         assert_eq!(
             (made.uid(), made.gid(), made.mode() & 0o777),
             (4242, 4243, mode),
@@ -397,7 +397,7 @@ fn a_power_failure_reverts_the_name_changes_since_the_last_sync() {
 /// Root repeats the tests of this file as an ordinary user. A private mount namespace gives that user a FUSE device of
 /// its own, and a way to the binaries.
 #[test]
-fn all_of_this_works_for_an_ordinary_user() {
+fn volatile_disk_works_for_an_ordinary_user() {
     if !crate::support::has_root_for("changing the user") {
         return;
     }
@@ -422,9 +422,9 @@ fn all_of_this_works_for_an_ordinary_user() {
         .output()
         .expect("unshare");
     assert!(
-        output.status.success() && said(&output).contains("a_full_disk"),
+        output.status.success() && output_text(&output).contains("a_full_disk"),
         "{}",
-        said(&output)
+        output_text(&output)
     );
 }
 
@@ -466,18 +466,18 @@ else: os.wait(); os.unlink('t'); os.fchmod(locked.fileno(), 0o400); print(os.fst
         .output()
         .expect("a shell");
     let code = program.ends();
-    assert_eq!(program.log(), said(&expected), "exit status {code:?}");
+    assert_eq!(program.log(), output_text(&expected), "exit status {code:?}");
     assert_eq!(code, expected.status.code());
 }
 
-fn said(output: &std::process::Output) -> String {
+fn output_text(output: &std::process::Output) -> String {
     [&output.stdout, &output.stderr]
         .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
         .concat()
 }
 
 #[test]
-fn a_program_without_a_disk_says_why_in_its_log() {
+fn disk_setup_failure_is_logged() {
     let folder = tempfile::tempdir().expect("a folder");
     let spawner = Spawner::new(tribunal()).expect("a thread");
     let launch = Launch {

@@ -89,12 +89,12 @@ fn select(node: NodeId) -> Select {
     Select::Nodes { nodes: vec![node] }
 }
 
-fn say(stream: &mut TcpStream, text: &str) {
+fn send_text(stream: &mut TcpStream, text: &str) {
     stream.write_all(text.as_bytes()).expect("sent");
 }
 
 #[track_caller]
-fn hears(stream: &mut TcpStream, text: &str) {
+fn assert_receives(stream: &mut TcpStream, text: &str) {
     let mut buffer = vec![0; text.len()];
     stream.read_exact(&mut buffer).expect("something arrives");
     assert_eq!(String::from_utf8_lossy(&buffer), text);
@@ -103,7 +103,7 @@ fn hears(stream: &mut TcpStream, text: &str) {
 /// Checks that nothing has arrived. The link has already reported
 /// that it holds everything sent, so nothing is in transit.
 #[track_caller]
-fn hears_nothing(stream: &TcpStream) {
+fn assert_receives_nothing(stream: &TcpStream) {
     stream.set_nonblocking(true).expect("set");
     let heard = (&mut &*stream).read(&mut [0; 16]);
     stream.set_nonblocking(false).expect("set");
@@ -118,32 +118,32 @@ fn is_reset(stream: &mut TcpStream) {
 }
 
 #[test]
-fn a_whole_link_carries_both_directions_to_their_ends() {
+fn healthy_link_forwards_both_directions_until_eof() {
     let net = Net::new(Some(N1));
     let (mut near, mut far) = net.pair(N2);
-    say(&mut near, "ping");
-    hears(&mut far, "ping");
+    send_text(&mut near, "ping");
+    assert_receives(&mut far, "ping");
     near.shutdown(std::net::Shutdown::Write).expect("half closed");
     assert_eq!(far.read(&mut [0; 1]).expect("an orderly end"), 0);
-    say(&mut far, "pong");
-    hears(&mut near, "pong");
+    send_text(&mut far, "pong");
+    assert_receives(&mut near, "pong");
     drop(far);
     assert_eq!(near.read(&mut [0; 1]).expect("an orderly end"), 0);
 }
 
 #[test]
-fn a_cut_holds_the_diallers_bytes_and_lets_the_answers_pass() {
+fn one_way_partition_blocks_requests_but_not_responses() {
     let net = Net::new(Some(N1));
     let (mut near, mut far) = net.pair(N2);
-    say(&mut near, "before");
-    hears(&mut far, "before");
+    send_text(&mut near, "before");
+    assert_receives(&mut far, "before");
 
     net.links.cut(&[(N1, N2)]);
-    say(&mut near, "held");
+    send_text(&mut near, "held");
     net.wait_for_bytes(N1, N2, 4);
-    hears_nothing(&far);
-    say(&mut far, "answer");
-    hears(&mut near, "answer");
+    assert_receives_nothing(&far);
+    send_text(&mut far, "answer");
+    assert_receives(&mut near, "answer");
     assert!(net.links.blocked(N2, N1).is_nothing());
 
     net.links.heal(&[(N1, N2)]);
@@ -152,29 +152,29 @@ fn a_cut_holds_the_diallers_bytes_and_lets_the_answers_pass() {
 }
 
 #[test]
-fn a_cut_holds_the_answers_of_a_node_that_was_dialled() {
+fn one_way_partition_blocks_responses_of_dialed_node() {
     let net = Net::new(Some(N2));
     let (mut near, mut far) = net.pair(N1);
     net.links.cut(&[(N1, N2)]);
-    say(&mut near, "question");
-    hears(&mut far, "question");
-    say(&mut far, "held");
+    send_text(&mut near, "question");
+    assert_receives(&mut far, "question");
+    send_text(&mut far, "held");
     net.wait_for_bytes(N1, N2, 4);
-    hears_nothing(&near);
+    assert_receives_nothing(&near);
     net.links.heal_all();
     is_reset(&mut near);
     is_reset(&mut far);
 }
 
 #[test]
-fn links_of_others_are_not_touched() {
+fn partition_leaves_other_links_unaffected() {
     let net = Net::new(Some(N1));
     let (mut near, mut far) = net.pair(N2);
     net.links.cut(&[(N1, N3), (N3, N1), (N2, N3), (N3, N2)]);
-    say(&mut near, "ping");
-    hears(&mut far, "ping");
-    say(&mut far, "pong");
-    hears(&mut near, "pong");
+    send_text(&mut near, "ping");
+    assert_receives(&mut far, "ping");
+    send_text(&mut far, "pong");
+    assert_receives(&mut near, "pong");
 }
 
 #[test]
@@ -186,36 +186,36 @@ fn a_bridge_and_a_ring_hold_bytes_between_nodes_that_are_not_neighbours() {
         let cut = Vec::from_iter(cut);
         let [(mut to_n2, mut n2), (mut to_n3, n3)] = [N2, N3].map(|node| net.pair(node));
         net.links.cut(&cut);
-        say(&mut to_n2, "near");
-        hears(&mut n2, "near");
-        say(&mut to_n3, "far");
+        send_text(&mut to_n2, "near");
+        assert_receives(&mut n2, "near");
+        send_text(&mut to_n3, "far");
         net.wait_for_bytes(N1, N3, 3);
-        hears_nothing(&n3);
+        assert_receives_nothing(&n3);
         net.links.heal(&cut);
         let (mut to_n3, mut n3) = net.pair(N3);
-        say(&mut to_n3, "again");
-        hears(&mut n3, "again");
+        send_text(&mut to_n3, "again");
+        assert_receives(&mut n3, "again");
     }
 }
 
 #[test]
-fn a_connection_on_which_nothing_was_held_goes_on() {
+fn idle_connection_survives_partition() {
     let net = Net::new(Some(N1));
     let (mut near, mut far) = net.pair(N2);
     net.links.cut(&[(N1, N2), (N2, N1)]);
     net.links.heal_all();
-    say(&mut near, "ping");
-    hears(&mut far, "ping");
+    send_text(&mut near, "ping");
+    assert_receives(&mut far, "ping");
 }
 
 #[test]
-fn the_end_of_a_stream_is_held_too() {
+fn partition_delays_eof() {
     let net = Net::new(Some(N1));
     let (near, mut far) = net.pair(N2);
     net.links.cut(&[(N1, N2)]);
     drop(near);
     net.wait_for_bytes(N1, N2, 1);
-    hears_nothing(&far);
+    assert_receives_nothing(&far);
     net.links.heal_all();
     is_reset(&mut far);
 }
@@ -227,9 +227,9 @@ fn a_new_connection_hangs_while_either_direction_is_cut() {
         let listener = net.listen(N2);
         net.links.cut(&[cut]);
         let mut near = net.dial(N2);
-        say(&mut near, "hello");
+        send_text(&mut near, "hello");
         eventually("the dial is counted", || net.links.blocked(cut.0, cut.1).dials == 1);
-        hears_nothing(&near);
+        assert_receives_nothing(&near);
         listener.set_nonblocking(true).expect("set");
         assert!(listener.accept().is_err(), "the node was dialled");
 
@@ -238,41 +238,41 @@ fn a_new_connection_hangs_while_either_direction_is_cut() {
         listener.set_nonblocking(false).expect("set");
         let mut again = net.dial(N2);
         let (mut far, _) = listener.accept().expect("the link dials");
-        say(&mut again, "hello");
-        hears(&mut far, "hello");
+        send_text(&mut again, "hello");
+        assert_receives(&mut far, "hello");
     }
 }
 
 #[test]
-fn bytes_of_a_hanging_connection_prove_the_cut_of_their_own_direction_only() {
+fn blocked_bytes_prove_partition_only_in_their_direction() {
     let net = Net::new(Some(N1));
     net.links.cut(&[(N1, N2), (N2, N1)]);
     let mut near = net.dial(N2);
-    say(&mut near, "hello");
+    send_text(&mut near, "hello");
     net.wait_for_bytes(N1, N2, 5);
     assert_eq!(net.links.blocked(N2, N1), Blocked { bytes: 0, dials: 1 });
 }
 
 #[test]
-fn an_unknown_dialler_is_held_while_any_link_of_the_node_is_cut() {
+fn unknown_peer_is_blocked_while_any_link_is_partitioned() {
     let net = Net::new(None);
     let (mut near, mut far) = net.pair(N2);
-    say(&mut near, "ping");
-    hears(&mut far, "ping");
+    send_text(&mut near, "ping");
+    assert_receives(&mut far, "ping");
     net.links.cut(&[(N1, N3)]);
-    say(&mut near, "not theirs");
-    hears(&mut far, "not theirs");
+    send_text(&mut near, "not theirs");
+    assert_receives(&mut far, "not theirs");
 
     net.links.cut(&[(N3, N2)]);
-    say(&mut near, "there");
-    say(&mut far, "back");
+    send_text(&mut near, "there");
+    send_text(&mut far, "back");
     let listener = net.listen(N2);
     listener.set_nonblocking(true).expect("set");
     let mut new = net.dial(N2);
     let held = Blocked { bytes: 9, dials: 1 };
     eventually("all of it is held", || net.links.blocked_unidentified(N2) == held);
-    hears_nothing(&near);
-    hears_nothing(&far);
+    assert_receives_nothing(&near);
+    assert_receives_nothing(&far);
     assert!(net.links.blocked(N3, N2).is_nothing(), "nobody knows whose they are");
     net.links.heal(&[(N3, N2)]);
     is_reset(&mut new);
@@ -282,7 +282,7 @@ fn an_unknown_dialler_is_held_while_any_link_of_the_node_is_cut() {
 }
 
 #[test]
-fn a_held_sender_feels_back_pressure() {
+fn blocked_sender_gets_backpressure() {
     let net = Net::new(Some(N1));
     let (mut near, _far) = net.pair(N2);
     net.links.cut(&[(N1, N2)]);
@@ -319,27 +319,27 @@ impl Net {
 }
 
 #[test]
-fn a_link_that_holds_sends_everything_on_when_it_is_as_usual_again() {
+fn healed_link_delivers_buffered_bytes() {
     let net = misbehaving(&[]);
     let (mut near, mut far) = net.pair(N2);
     net.misbehaves(&[LinkEffect::Hold]);
-    say(&mut near, "held");
+    send_text(&mut near, "held");
     eventually("the link holds it", || net.links.touched(N1, N2).bytes == 4);
-    hears_nothing(&far);
-    say(&mut far, "answer");
-    hears(&mut near, "answer");
+    assert_receives_nothing(&far);
+    send_text(&mut far, "answer");
+    assert_receives(&mut near, "answer");
     assert!(net.links.touched(N2, N1).is_nothing());
-    say(&mut near, ", and more");
+    send_text(&mut near, ", and more");
     near.shutdown(std::net::Shutdown::Write).expect("half closed");
     net.links.heal_all();
-    hears(&mut far, "held, and more");
+    assert_receives(&mut far, "held, and more");
     assert_eq!(far.read(&mut [0; 1]).expect("an orderly end"), 0);
 }
 
 /// Holds the link from N1 to N2 only. What passes on the others, and what each connection gets after the release, is
 /// seen by its two ends.
 #[test]
-fn one_directed_link_is_held_while_all_others_carry_on_and_loses_nothing() {
+fn blocking_one_directed_link_loses_nothing_and_spares_others() {
     let net = Net::new(Some(N1));
     let listener = net.listen(N2);
     let mut near = net.dial(N2);
@@ -355,38 +355,38 @@ fn one_directed_link_is_held_while_all_others_carry_on_and_loses_nothing() {
     net.misbehaves(&[LinkEffect::Hold]);
 
     for count in 1..=3 {
-        say(&mut near, "held;");
+        send_text(&mut near, "held;");
         eventually("the link holds it", || net.links.touched(N1, N2).bytes == 5 * count);
-        hears_nothing(&far);
-        say(&mut far, "answer");
-        hears(&mut near, "answer");
-        say(&mut aside, "ping");
-        hears(&mut third, "ping");
-        say(&mut third, "pong");
-        hears(&mut aside, "pong");
+        assert_receives_nothing(&far);
+        send_text(&mut far, "answer");
+        assert_receives(&mut near, "answer");
+        send_text(&mut aside, "ping");
+        assert_receives(&mut third, "ping");
+        send_text(&mut third, "pong");
+        assert_receives(&mut aside, "pong");
     }
     // A connection that begins meanwhile reaches the node, and its bytes wait, too.
     let mut late = net.dial(N2);
     let mut late_far = accept(&listener);
-    say(&mut late, "late");
+    send_text(&mut late, "late");
     eventually("the link holds it", || net.links.touched(N1, N2).bytes == 19);
-    hears_nothing(&late_far);
+    assert_receives_nothing(&late_far);
 
     net.links.set_configs(BTreeMap::new());
-    hears(&mut far, "held;held;held;");
-    hears(&mut late_far, "late");
-    say(&mut near, "and on");
-    hears(&mut far, "and on");
-    say(&mut far, "back");
-    hears(&mut near, "back");
+    assert_receives(&mut far, "held;held;held;");
+    assert_receives(&mut late_far, "late");
+    send_text(&mut near, "and on");
+    assert_receives(&mut far, "and on");
+    send_text(&mut far, "back");
+    assert_receives(&mut near, "back");
 }
 
 #[test]
-fn a_link_that_refuses_breaks_connections_off_and_resets_new_ones() {
+fn rejecting_link_resets_existing_and_new_connections() {
     let net = misbehaving(&[]);
     let (mut near, mut far) = net.pair(N2);
     net.misbehaves(&[LinkEffect::Refuse]);
-    say(&mut near, "no");
+    send_text(&mut near, "no");
     is_reset(&mut near);
     is_reset(&mut far);
     net.dial_is_reset(N2);
@@ -403,8 +403,8 @@ fn a_slow_link_loses_nothing() {
     let net = misbehaving(&[slow, delay]);
     let (near, far) = net.pair(N2);
     let length = 1 << 20;
-    let writer = thread::spawn(move || says_a_pattern(near, length));
-    let reader = thread::spawn(move || listens_to_a_pattern(far));
+    let writer = thread::spawn(move || send_pattern(near, length));
+    let reader = thread::spawn(move || receive_pattern(far));
     eventually("a part is on its way", || net.links.touched(N1, N2).bytes > 1 << 18);
     net.misbehaves(&[delay, LinkEffect::Loss { percent: 1 }]);
     eventually("more is on its way", || net.links.touched(N1, N2).bytes > 1 << 19);
@@ -424,13 +424,13 @@ fn no_byte_is_ever_missing_from_a_stream() {
 
     let reader = thread::spawn(move || {
         (0..connections)
-            .map(|_| listens_to_a_pattern(listener.accept().expect("the link dials").0))
+            .map(|_| receive_pattern(listener.accept().expect("the link dials").0))
             .collect::<Vec<_>>()
     });
     for round in 0..connections {
         let is_cut = round % 2 == 0;
         let near = net.dial(N2);
-        let writer = thread::spawn(move || says_a_pattern(near, if is_cut { usize::MAX } else { length }));
+        let writer = thread::spawn(move || send_pattern(near, if is_cut { usize::MAX } else { length }));
         if is_cut {
             net.links.cut(&[(N1, N2)]);
             eventually("something is held", || !net.links.blocked(N1, N2).is_nothing());
@@ -440,7 +440,7 @@ fn no_byte_is_ever_missing_from_a_stream() {
         if is_cut && net.links.blocked(N1, N2).dials > 0 {
             // The cut came before the link had dialled on, so another
             // connection replaces the one that the reader waits for.
-            says_a_pattern(net.dial(N2), 1);
+            send_pattern(net.dial(N2), 1);
         }
     }
     let heard = reader.join().expect("each stream was whole as far as it went");
@@ -455,7 +455,7 @@ fn no_byte_is_ever_missing_from_a_stream() {
 /// A prime period, so that the loss of a buffer of any usual size is noticed.
 const PERIOD: usize = 251;
 
-fn says_a_pattern(mut stream: TcpStream, length: usize) {
+fn send_pattern(mut stream: TcpStream, length: usize) {
     let chunk: Vec<u8> = (0..PERIOD * 64).map(|place| (place % PERIOD) as u8).collect();
     let mut left = length;
     while left > 0 {
@@ -470,7 +470,7 @@ fn says_a_pattern(mut stream: TcpStream, length: usize) {
     let _ = stream.read(&mut [0; 1]);
 }
 
-fn listens_to_a_pattern(mut stream: TcpStream) -> usize {
+fn receive_pattern(mut stream: TcpStream) -> usize {
     stream.set_read_timeout(Some(BOUND)).expect("a timeout");
     let mut buffer = vec![0; 1 << 16];
     let mut heard = 0;

@@ -27,7 +27,7 @@ use crate::output::{RunError, write_report};
 use crate::verdict::outcome::ExitPolicy;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
-pub(crate) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
+pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
     let spec = &test.spec;
     let dir = RunDir::create(
         &spec.config.runs_dir,
@@ -35,6 +35,7 @@ pub(crate) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), R
         &spec.record.started,
         spec.seed,
     )?;
+
     let schedule = test.schedule();
     let manifest = Manifest {
         argv: spec.record.argv.clone(),
@@ -54,8 +55,10 @@ pub(crate) fn begin(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), R
     let path = dir.path().join("run.json");
     manifest.save(&path).map_err(RunError::write(&path))?;
     let digests = PendingDigests::begin(manifest, spec.system.program.as_deref(), path);
+
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
+
     test.backend.driver().prepare(spec, dir.path(), &schedule)?;
     Ok((dir, schedule, digests))
 }
@@ -78,7 +81,7 @@ impl PendingDigests {
     fn begin(mut manifest: Manifest, system: Option<&Path>, path: PathBuf) -> Self {
         let system = system.map(Path::to_owned);
         let file = path.clone();
-        let take = move || {
+        let compute = move || {
             let own = own_executable();
             // A program can be executable and not readable; then it has no digest.
             manifest.tribunal_sha256 = sha256_file(&own).unwrap_or_default();
@@ -88,21 +91,21 @@ impl PendingDigests {
             };
             manifest.save(&file)
         };
-        Self(std::thread::spawn(take), path)
+        Self(std::thread::spawn(compute), path)
     }
 
     /// Waits until the manifest is written.
     pub fn end(self) -> Result<(), RunError> {
-        let Self(taking, path) = self;
-        let taken = taking.join();
-        taken
+        let Self(thread, path) = self;
+        let result = thread.join();
+        result
             .unwrap_or_else(|_| Err(io::Error::other("the thread that computes the digests panicked")))
             .map_err(RunError::write(path))
     }
 }
 
 /// Checks the recorded history and writes the report.
-pub(crate) fn end(
+pub(crate) fn check_and_report(
     test: &Test,
     dir: &RunDir,
     recorder: &Recorder,
@@ -113,15 +116,18 @@ pub(crate) fn end(
     let FinishedRun { spec, seen, .. } = finished;
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
+
     let history = dir.path().join("history.jsonl");
     let closed = recorder.close().map_err(RunError::write(&history))?;
     let unreadable = |error| RunError::write(&history)(io::Error::other::<ReadError>(error));
+
     // A long history takes seconds to compress and to read.
     let (read, compressed) = std::thread::scope(|scope| {
         let compressing = scope.spawn(|| jsonl::compress(&history));
         (read(&spec.checks, closed), compressing.join())
     });
     let (events, streamed) = read.map_err(unreadable)?;
+
     let mut checked = match streamed {
         Some((counts, judgement, activity)) => CheckedHistory {
             events: &events,

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_with_the_inputs_of_a_system_but_not_with_its_output() {
+    fn fingerprint_depends_on_system_inputs_but_not_outputs() {
         let dir = tempfile::tempdir().expect("a directory");
         let after_writing = |name: &str, text: &str| {
             let path = dir.path().join(name);

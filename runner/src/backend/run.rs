@@ -2,6 +2,19 @@
 //!
 //! A run always ends in the same way, also after a failed start or Ctrl-C: faults are undone, every child process is
 //! stopped, and the recorded history is checked and reported.
+//!
+//! ```text
+//! RunConfig        the flags, as the user gave them
+//!   | config::resolve      validates them and fills in the defaults
+//! RunSpec
+//!   | backend::files       creates the run directory and saves the fault schedule
+//!   | Driver::run_cluster  starts the nodes and runs execution::phases on them
+//! history and Observations
+//!   | checks::run          evaluates each property
+//! properties
+//!   | verdict::outcome     takes the worst result
+//! outcome and exit code
+//! ```
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -42,17 +55,22 @@ pub(crate) async fn run_test(
 ) -> Result<(Report, PathBuf), RunError> {
     let spec = &test.spec;
     let driver = test.backend.driver();
-    let (dir, schedule, digests) = files::begin(test)?;
+
+    let (dir, schedule, digests) = files::create_run_dir(test)?;
     let env = ToolEnv::new(spec.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), spec.total_clients())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
     files::write_origin(&dir, recorder.elapsed())?;
     let harness = Harness::logging_to(dir.path()).map_err(RunError::write(dir.path().join(LOG_FILE)))?;
     announce_unavailable(spec, &harness, progress);
+
+    // Log lines get their times from the history's clock, so that the two can be lined up.
     let history_clock = recorder.clone();
     let logs = harness.enter("the run", || {
         LogCapture::start(dir.path(), move || history_clock.elapsed())
     });
+
+    // Both Ctrl-C and harness errors set `stop`. Only Ctrl-C sets `interrupted`, which the verdict reports.
     let stop = Arc::<AtomicBool>::default();
     let interrupted = Arc::<AtomicBool>::default();
     ToolRuntime::spawn({
@@ -64,6 +82,7 @@ pub(crate) async fn run_test(
             stop.store(true, Ordering::SeqCst);
         }
     });
+
     let load = MachineLoad::default();
     let built_in = ActiveClient::of(spec, dir.path(), &recorder);
     let run = ActiveRun {
@@ -81,8 +100,11 @@ pub(crate) async fn run_test(
         progress,
     };
 
+    // The driver starts the cluster, runs all phases and stops it. It returns its failures as observations, so even a
+    // cluster that never started gets a report.
     let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
+
     if let Some(client) = &built_in {
         measured.properties.extend(client.finish(&mut seen).await);
         measured.overlapping_transactions = client.client.overlapping_transactions();
@@ -91,6 +113,9 @@ pub(crate) async fn run_test(
     seen.stall_max = stall_max;
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = run.is_cut_short();
+
+    // If the replicas diverged, look for the request that caused it. The divergence may have set `stop`, so only Ctrl-C
+    // cancels this search.
     if !seen.interrupted {
         seen.narrowed = unless_stopped(&interrupted, driver.narrow(run, &seen)).await.flatten();
     }
@@ -103,14 +128,14 @@ pub(crate) async fn run_test(
         measured: &measured,
         load: &load,
     };
-    let report = files::end(test, &dir, &recorder, finished, policy, progress)?;
+    let report = files::check_and_report(test, &dir, &recorder, finished, policy, progress)?;
     if let Some(client) = &built_in {
         client.discard_unused_statements(&report)?;
     }
     Ok((report, dir.path().to_owned()))
 }
 
-/// Tells the user what the run does without. The faults that `all` leaves out can be many, so they are only logged.
+/// Tells the user which optional features are unavailable. The faults that `all` leaves out can be many, so they are only logged.
 fn announce_unavailable(spec: &RunSpec, harness: &Harness, progress: &dyn Progress) {
     for unavailable in &spec.unavailable {
         harness.log(|| tracing::warn!("{unavailable}"));
@@ -121,16 +146,19 @@ fn announce_unavailable(spec: &RunSpec, harness: &Harness, progress: &dyn Progre
 }
 
 /// Starts the checks that look for violations while the run goes on. Returns the one that must be polled.
-fn check_early(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
+fn start_online_checks(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
     let checks = &run.spec.checks;
-    // Online checkers decide linearizability, which would accuse a system that guarantees less.
+
+    // Online checkers decide linearizability, which would report false violations for a system that guarantees less.
     let model = checks.options.consistency.unwrap_or(Consistency::Linearizable);
     if let Some(specification) = checks.specification().filter(|_| model == Consistency::Linearizable) {
         run.recorder.follow(specification);
     }
+
     if !run.spec.config.fail_fast {
         return None;
     }
+
     let history = run.dir.path().join("history.jsonl");
     let periodic = checks.specification();
     for check in checks.history.iter().skip(usize::from(periodic.is_some())) {
@@ -145,6 +173,7 @@ fn check_early(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
 /// Awaits `future`, or drops it when `stop` is set.
 pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);
+
     loop {
         if let Some(output) = within(TICK, future.as_mut()).await {
             return Some(output);
@@ -171,11 +200,14 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
     let progress = run.progress;
     let clock = run.env.clock();
     let harness = Harness::current();
-    let mut periodic = check_early(run);
+    let mut periodic = start_online_checks(run);
     let mut running = std::pin::pin!(running);
     let mut stall_max = Duration::ZERO;
     let end_workload = || run.ends_workload.store(true, Ordering::SeqCst);
+
     loop {
+        // Any time beyond one tick is a stall of Tribunal itself. The checks use it to avoid blaming the system under
+        // test for an overloaded machine.
         let before = clock.monotonic();
         let done = within(TICK, running.as_mut()).await;
         let stall = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
@@ -184,6 +216,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
         if stall > STALL_MAX {
             harness.log(|| tracing::warn!("{}", describe_stall(stall)));
         }
+
         if let Err(error) = recorder.flush() {
             harness.report(format_args!("cannot write the history: {error}; is the disk full?"));
         }
@@ -193,12 +226,15 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
         if run.stop.load(Ordering::SeqCst) {
             end_workload();
         }
+
+        // `--fail-fast` ends only the workload, so that the final reads still happen.
         for violation in recorder.violations() {
             progress.violated(&violation);
             if run.spec.config.fail_fast {
                 end_workload();
             }
         }
+
         let periodic = periodic.as_mut().filter(|_| !run.is_cut_short());
         if let Some(violation) =
             periodic.and_then(|periodic| periodic.poll(recorder.elapsed(), run.consistency(), run.server_checks()))
@@ -206,6 +242,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
             progress.notice(&format!("VIOLATED: {violation}"));
             end_workload();
         }
+
         if let Some(output) = done {
             return (output, stall_max);
         }

@@ -29,14 +29,14 @@ pub(crate) trait TestSource {
     fn next(&mut self, time_left: Duration) -> Result<Option<Self::Test>, Self::Error>;
 
     /// Takes the result of a test. Returns its outcome, or `None` if it has only failures that the user has accepted.
-    fn finish(&mut self, ended: Ended<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, Self::Error>;
+    fn finish(&mut self, ended: FinishedTest<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, Self::Error>;
 
     /// Returns how many tests may run at once. It is called several times a second.
     fn jobs(&mut self, running: usize) -> usize;
 }
 
 /// A test that has ended.
-pub(crate) struct Ended<T, O> {
+pub(crate) struct FinishedTest<T, O> {
     pub test: T,
     pub output: O,
     pub took: Duration,
@@ -85,7 +85,7 @@ impl Batch<'_> {
             let began = Instant::now();
             let output = catch_unwind(AssertUnwindSafe(|| work(&test, &abort)));
             let output = output.unwrap_or_else(|_| Err(anyhow::anyhow!("tribunal panicked; see its standard error")));
-            let sent = results.send(Ended {
+            let sent = results.send(FinishedTest {
                 test,
                 output,
                 took: began.elapsed(),
@@ -118,7 +118,7 @@ impl Batch<'_> {
     fn dispatch<S: TestSource>(
         &self,
         source: &mut S,
-        ended: &Receiver<Ended<S::Test, S::Output>>,
+        ended: &Receiver<FinishedTest<S::Test, S::Output>>,
         abort: &AtomicBool,
         mut start: impl FnMut(S::Test, usize, &Totals),
     ) -> Result<Totals, S::Error> {
@@ -133,7 +133,7 @@ impl Batch<'_> {
                 .budget
                 .map_or(Duration::MAX, |budget| budget.saturating_sub(began.elapsed()));
             let has_time = is_first || !time_left.is_zero();
-            let may_start = has_more && has_time && !abort.load(Ordering::SeqCst) && !self.has_seen_enough(&totals);
+            let may_start = has_more && has_time && !abort.load(Ordering::SeqCst) && !self.is_stop_rule_met(&totals);
 
             if running < source.jobs(running) && may_start {
                 match source.next(time_left)? {
@@ -162,7 +162,7 @@ impl Batch<'_> {
             || broken == totals.tests() && self.broken_starts_max.is_some_and(|limit| broken >= limit)
     }
 
-    fn has_seen_enough(&self, totals: &Totals) -> bool {
+    fn is_stop_rule_met(&self, totals: &Totals) -> bool {
         match self.stop {
             StopRule::Never | StopRule::AbortAtViolation => false,
             StopRule::AfterViolations(limit) => totals.count(RunOutcome::Violation) >= limit,
@@ -193,7 +193,7 @@ pub fn in_turn<T, E>(
     batch.dispatch(&mut list, &ended, &AtomicBool::new(false), |test, _, totals| {
         let began = Instant::now();
         let output = run(&test, totals);
-        let sent = results.send(Ended {
+        let sent = results.send(FinishedTest {
             test,
             output,
             took: began.elapsed(),
@@ -214,7 +214,7 @@ impl<T, E, I: Iterator<Item = Result<T, E>>> TestSource for List<I> {
         self.0.next().transpose()
     }
 
-    fn finish(&mut self, ended: Ended<T, Self::Output>) -> Result<Option<RunOutcome>, E> {
+    fn finish(&mut self, ended: FinishedTest<T, Self::Output>) -> Result<Option<RunOutcome>, E> {
         ended.output.map(Some)
     }
 

@@ -17,7 +17,7 @@ use tribunal_history::reason::{Dependency, WatchViolation};
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
 use tribunal_reports::outage::is_outage;
 
-use super::plan::plain;
+use super::plan::sanitize_name;
 use crate::checks::evidence::ACKNOWLEDGED;
 
 /// Returns the failures of a run with the faults `nemesis`, each once.
@@ -41,7 +41,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
             });
         }
     };
-    let faults = plain(nemesis);
+    let faults = sanitize_name(nemesis);
 
     // The ID of a crash or an outage comes from its property.
     let mut findings = report
@@ -136,5 +136,5 @@ fn source_file(text: &str) -> Option<String> {
         .map_or(0, |before| before + 1);
     let path = text.get(begin..end)?;
     let name = path.rsplit('/').next().filter(|name| !name.is_empty())?;
-    Some(format!("{}_rs", plain(name)))
+    Some(format!("{}_rs", sanitize_name(name)))
 }

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
-use super::plan::{CASES_MAX, RUNS_MAX, contains, plain};
+use super::plan::{CASES_MAX, RUNS_MAX, contains, sanitize_name};
 
 /// Name of the file with the plan.
 pub(super) const PLAN_FILE: &str = "campaign.json";
@@ -208,7 +208,7 @@ fn invalid_value(plan: &CampaignPlan) -> Option<String> {
         .cases
         .iter()
         .try_fold(0, |runs: u64, case| runs.checked_add(case.seeds));
-    if plain(&plan.name) != plan.name || plan.started.contains('/') {
+    if sanitize_name(&plan.name) != plan.name || plan.started.contains('/') {
         Some(format!(
             "its name {:?} or its start time {:?} is invalid",
             plan.name, plan.started
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_campaign_goes_on_where_it_was_cut_off() {
+    fn interrupted_campaign_resumes() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("out");
         let mut first = Folder::open(&path, &mut plan(1)).expect("a new folder");
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_without_locks_is_not_taken_for_another_process() {
+    fn missing_lock_support_is_not_reported_as_lock_contention() {
         let paths = [Path::new("out"), Path::new("out/runs.jsonl")];
         let why = |error| lock_error(error, paths[0], paths[1]);
         assert!(matches!(why(TryLockError::WouldBlock), FolderError::Busy { .. }));
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_campaign_is_left_alone() {
+    fn unrelated_directory_is_left_unchanged() {
         let folder = tempfile::tempdir().expect("a folder");
         drop(Folder::open(&folder.path().join("out"), &mut plan(1)).expect("a new folder"));
         let error = Folder::open(&folder.path().join("out"), &mut plan(2)).expect_err("another block");
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_line_is_named_and_the_rest_is_read() {
+    fn corrupt_line_is_reported_and_skipped() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut outside = run(3);
         outside.dir = Some("../../etc".to_owned());

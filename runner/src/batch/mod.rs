@@ -15,6 +15,6 @@ pub mod summary;
 mod totals;
 
 #[cfg(feature = "bundled")]
-pub(crate) use self::executor::{Batch, Ended, TestSource};
+pub(crate) use self::executor::{Batch, FinishedTest, TestSource};
 pub use self::executor::{StopRule, in_turn};
 pub use self::totals::Totals;

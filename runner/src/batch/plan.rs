@@ -46,7 +46,7 @@ fn first_seed(block: u64, case: &CampaignCase) -> u64 {
 }
 
 /// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.
-pub(crate) fn plain(text: &str) -> String {
+pub(crate) fn sanitize_name(text: &str) -> String {
     let mut name = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

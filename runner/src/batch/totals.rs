@@ -22,7 +22,7 @@ impl Totals {
     pub(crate) fn add(&mut self, outcome: Option<RunOutcome>) {
         self.tests += 1;
         if let Some(outcome) = outcome {
-            self.counts.entry(words(outcome)).or_insert((outcome, 0)).1 += 1;
+            self.counts.entry(outcome_label(outcome)).or_insert((outcome, 0)).1 += 1;
         }
     }
 
@@ -31,7 +31,7 @@ impl Totals {
     }
 
     pub(crate) fn count(&self, outcome: RunOutcome) -> u64 {
-        self.counts.get(words(outcome)).map_or(0, |(_, count)| *count)
+        self.counts.get(outcome_label(outcome)).map_or(0, |(_, count)| *count)
     }
 
     /// Returns the outcome of different tests, each of which has to pass.
@@ -64,7 +64,7 @@ impl fmt::Display for Totals {
 
         let others = self.outcomes().filter(|outcome| *outcome != RunOutcome::Violation);
         let others = others
-            .map(|outcome| format!("{} {}", self.count(outcome), words(outcome)))
+            .map(|outcome| format!("{} {}", self.count(outcome), outcome_label(outcome)))
             .join(", ");
         if others.is_empty() {
             Ok(())
@@ -74,7 +74,7 @@ impl fmt::Display for Totals {
     }
 }
 
-fn words(outcome: RunOutcome) -> &'static str {
+fn outcome_label(outcome: RunOutcome) -> &'static str {
     match outcome {
         RunOutcome::Pass => "passed",
         RunOutcome::Interrupted => "interrupted",

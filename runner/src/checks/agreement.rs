@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_says_who_holds_what() {
+    fn divergence_lists_contents_of_each_member() {
         let odd = contents(7, &[("k0", "1"), ("k1", "old")]);
         let others = contents(7, &[("k0", "1"), ("k1", "new")]);
         let found = difference([odd, others.clone(), others]);
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn the_property_needs_members_that_were_compared() {
+    fn agreement_property_requires_a_comparison() {
         let verdict = |agreement: &Agreement, nodes| agreement.property(nodes).verdict;
         let none = Agreement::default();
         assert_eq!(verdict(&none, 3), Outcome::Vacuous);

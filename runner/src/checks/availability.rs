@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_outage_under_one_fault_on_a_minority_is_limited() {
+    fn outage_limit_applies_only_to_single_minority_fault() {
         use Outcome::{Fail, Pass, Unknown, Vacuous};
         for (outage, pauses, expected) in [
             (3..6, vec![(2..10, 1)], [Pass, Pass]),

@@ -21,7 +21,7 @@ pub const ACKNOWLEDGED: &str = BuiltIn::QuorumDurability.id();
 pub fn acknowledged(dir: &Path) -> Property {
     BuiltIn::QuorumDurability.property(match read_folder(&dir.join("evidence")) {
         Err(why) => Assessment::undecided(format!("not checked: {why}")),
-        Ok(RunEvidence { lives, .. }) => assess(&prove(&lives, &disks(&dir.join("nodes")))),
+        Ok(RunEvidence { lives, .. }) => assess(&prove(&lives, &read_disk_logs(&dir.join("nodes")))),
     })
 }
 
@@ -145,7 +145,7 @@ pub fn read_folder(folder: &Path) -> Result<RunEvidence, String> {
 }
 
 /// Reads the logs on the disks that the nodes left.
-fn disks(nodes: &Path) -> BTreeMap<NodeId, DurableLog> {
+fn read_disk_logs(nodes: &Path) -> BTreeMap<NodeId, DurableLog> {
     let folders = fs::read_dir(nodes).into_iter().flatten().flatten();
     let logs = folders.filter_map(|folder| {
         let node = folder.file_name().to_str()?.parse().ok()?;
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_reported_by_what_is_missing() {
+    fn evidence_failure_reports_what_is_missing() {
         let proof = |proved, on_disks| Proof {
             acknowledged: 1_856,
             proved,
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_of_all_incarnations_is_counted_and_what_cannot_be_read_is_not() {
+    fn counts_readable_evidence_of_all_incarnations() {
         let dir = tempfile::tempdir().expect("a folder");
         let folder = dir.path().join("evidence");
         assert_eq!(Snapshots::count(dir.path()), Snapshots::default());

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_node_fails_unless_the_machine_or_its_first_start_explains_it() {
+    fn slow_recovery_fails_unless_overload_or_slow_startup_explains_it() {
         use NodeState::{Ready, Started};
         use Outcome::{Fail, Unknown};
         let idle = MachineLoad::default();

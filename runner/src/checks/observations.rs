@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn final_reads_of_nothing_show_nothing() {
+    fn empty_final_reads_are_vacuous() {
         let keys = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let verdict = |read: &[&str], unread: &[&str]| {
             let reads = NodeReads {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_reads_of_a_set_say_how_much_each_node_holds() {
+    fn final_set_reads_report_size_per_node() {
         let lines = r#"{"format":"tribunal-history","version":3}
             {"type":"phase","seq":0,"time_ns":0,"phase":"final-reads"}
             {"type":"invoke","seq":1,"time_ns":1,"process":0,"node":"n1","function":"read","input":null}
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_grouped() {
+    fn numbers_have_thousands_separators() {
         assert_eq!(
             [0, 999, 1000, 1_234_567].map(grouped),
             ["0", "999", "1,000", "1,234,567"]

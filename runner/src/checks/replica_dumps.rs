@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    fn holdings(held: [&[&str]; 3]) -> NodeDumps {
+    fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
         let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
         NodeDumps {
             held: (1..).map(NodeId).zip(lines).collect(),
@@ -151,11 +151,11 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_differ_are_a_finding_that_names_an_element() {
-        let same = holdings([&["1", "2"], &["1", "2"], &["1", "2"]]);
+    fn replica_divergence_finding_names_an_element() {
+        let same = node_dumps([&["1", "2"], &["1", "2"], &["1", "2"]]);
         assert_eq!((same.property().verdict, same.finding(0)), (Outcome::Pass, None));
         assert_eq!(same.property().detail, "2 entries on each node");
-        let differ = holdings([&["1", "2"], &["1"], &["1", "2"]]);
+        let differ = node_dumps([&["1", "2"], &["1"], &["1", "2"]]);
         assert_eq!(differ.property().verdict, Outcome::Fail);
         assert_eq!(
             differ.finding(7).map(|finding| finding.sentence).as_deref(),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_is_reported_by_the_acknowledged_elements_that_it_lacks() {
+    fn reports_missing_acknowledged_elements_per_node() {
         let lines = r#"{"format":"tribunal-history","version":3}
             {"type":"invoke","seq":0,"time_ns":1,"process":0,"node":"n1","function":"add","input":{"value":1}}
             {"type":"ok","seq":1,"time_ns":2,"process":0,"output":null}
@@ -182,7 +182,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
-        let said = holdings([&["1", "2"], &["1"], &[]]).lacking(&events);
+        let said = node_dumps([&["1", "2"], &["1"], &[]]).lacking(&events);
         assert_eq!(
             said.as_deref(),
             Some("; missing acknowledged elements: 0 on n1, 1 on n2, 2 on n3")
@@ -191,7 +191,11 @@ mod tests {
 
     #[test]
     fn empty_replicas_are_no_witness() {
-        let cases = [holdings([&["1"]; 3]), holdings([&["1"], &[], &[]]), holdings([&[]; 3])];
+        let cases = [
+            node_dumps([&["1"]; 3]),
+            node_dumps([&["1"], &[], &[]]),
+            node_dumps([&[]; 3]),
+        ];
         BuiltIn::MembersAgree.assert_both_sides(cases.map(|dumps| dumps.property()));
     }
 }

@@ -49,7 +49,7 @@ impl<'a> CheckedHistory<'a> {
     }
 }
 
-/// Everything that is known about a run beside its history.
+/// Everything that is known about a run apart from its history.
 #[derive(Clone, Copy)]
 pub(crate) struct FinishedRun<'a> {
     pub spec: &'a RunSpec,
@@ -65,7 +65,7 @@ pub(crate) struct RunResults {
     /// The worst comes first.
     pub properties: Vec<Property>,
     pub findings: Vec<Finding>,
-    /// The kinds of fault that had no turn.
+    /// The kinds of fault that were never injected.
     pub not_tried: Vec<FaultKind>,
     /// The headline in case of a pass.
     pub summary: String,
@@ -76,14 +76,17 @@ impl FinishedRun<'_> {
     pub fn results(self, checked: &CheckedHistory<'_>, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> RunResults {
         let spec = self.spec;
         let ok: u64 = checked.counts.iter().map(|count| count.ok).sum();
-        let mut results = self.of_history(checked);
-        let not_exercised = exercised::property(&results.properties, &checked.counts, spec.functions());
-        self.add_replicas(checked, &mut results);
-        self.add_nodes(checked, faults, &mut results.properties);
 
+        // First, what the system did: its history, its replicas and its nodes.
+        let mut results = self.history_results(checked);
+        let not_exercised = exercised::property(&results.properties, &checked.counts, spec.functions());
+        self.add_replica_properties(checked, &mut results);
+        self.add_node_properties(checked, faults, &mut results.properties);
+
+        // Then, what the run tested. A valid history means little if no fault took effect or few operations succeeded.
         let mut coverage = Coverage::of(self.schedule, checked.events);
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
-        let named = faults
+        let recorded_names = faults
             .iter()
             .filter(|fault| fault.kind == FaultKind::Recorded)
             .map(fault_name);
@@ -91,9 +94,10 @@ impl FinishedRun<'_> {
             .nemesis
             .custom_names()
             .into_iter()
-            .chain(named)
+            .chain(recorded_names)
             .unique()
             .collect_vec();
+
         let Property { verdict, detail, .. } = coverage.property_with(&names, checked.events);
         let effective = faults.iter().filter(|fault| fault.effective).count();
         let account = CoverageAccount {
@@ -120,6 +124,7 @@ impl FinishedRun<'_> {
             properties.extend(account.properties());
             properties.push(self.concurrency(checked));
         }
+
         properties.extend(checked.results.iter().filter_map(|result| result.sensitivity.clone()));
         properties.extend(checked.activity.outages.longest_outage(faults));
         properties.extend(
@@ -128,7 +133,9 @@ impl FinishedRun<'_> {
                 .then(|| observations::clients(self.seen)),
         );
         properties.push(observations::harness(self.seen, self.load));
-        self.settle_coverage(properties);
+
+        // This comes last because it depends on the outcome of all other properties.
+        self.excuse_missing_coverage(properties);
 
         results.summary = format!(
             "{}, {}",
@@ -140,12 +147,14 @@ impl FinishedRun<'_> {
         results
     }
 
-    fn of_history(self, checked: &CheckedHistory<'_>) -> RunResults {
+    fn history_results(self, checked: &CheckedHistory<'_>) -> RunResults {
         let mut results = RunResults::default();
         let RunResults {
             properties, findings, ..
         } = &mut results;
+
         for mut result in check::with_distinct_ids(checked.results.clone()) {
+            // A lease that expires late proves nothing if the whole machine was stalled.
             let is_late = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
             if self.seen.stall_max > STALL_MAX && !result.findings.is_empty() && result.findings.iter().all(is_late) {
                 inconclusive_for_stalls(&mut result.property);
@@ -165,16 +174,18 @@ impl FinishedRun<'_> {
     }
 
     /// Adds what the nodes' own state shows.
-    fn add_replicas(self, checked: &CheckedHistory<'_>, results: &mut RunResults) {
+    fn add_replica_properties(self, checked: &CheckedHistory<'_>, results: &mut RunResults) {
         let RunResults {
             properties, findings, ..
         } = results;
         let seen = self.seen;
+
         #[cfg(feature = "bundled")]
         if let Some(audited) = &seen.audited {
             properties.extend(audited.judged.iter().map(observations::invariant));
             findings.extend(audited.findings.iter().cloned());
         }
+
         if let Some(agreement) = &seen.agreement {
             properties.push(agreement.property(self.spec.cluster.nodes.into()));
             let minimal = seen.narrowed.as_ref().map(|minimal| minimal.finding.clone());
@@ -183,6 +194,7 @@ impl FinishedRun<'_> {
                 minimal.or_else(|| agreement.difference.as_ref().map(Difference::finding)),
             );
         }
+
         if let Some(dumps) = &seen.holdings {
             properties.push(dumps.property());
             findings.extend(dumps.finding(checked.events.last().map_or(0, Event::time_ns)));
@@ -191,7 +203,12 @@ impl FinishedRun<'_> {
     }
 
     /// Adds the properties that the nodes kept running and serving.
-    fn add_nodes(self, checked: &CheckedHistory<'_>, faults: &[FaultSummary], properties: &mut Vec<Property>) {
+    fn add_node_properties(
+        self,
+        checked: &CheckedHistory<'_>,
+        faults: &[FaultSummary],
+        properties: &mut Vec<Property>,
+    ) {
         let Self { spec, seen, load, .. } = self;
         let events = checked.events;
 
@@ -221,7 +238,7 @@ impl FinishedRun<'_> {
         properties.extend(probe.map(|probe| liveness::followers(spec.failover_bound(), probe, seen, events, load)));
 
         let outages = &checked.activity.outages;
-        let within = |limit| AvailabilityCheck {
+        let availability_check = |limit| AvailabilityCheck {
             limit,
             members: spec.members_min().into(),
             events,
@@ -229,13 +246,13 @@ impl FinishedRun<'_> {
             load,
         };
         if let Some(limit) = slow_links::outage_bound(spec) {
-            let progress = within(limit).on_slow_links(outages);
+            let progress = availability_check(limit).on_slow_links(outages);
             if progress.verdict == Outcome::Vacuous {
                 properties.push(BuiltIn::Exercised.property(Assessment::untested(&progress.detail).required()));
             }
             properties.push(progress);
         } else if let Some(limit) = spec.config.max_outage {
-            properties.extend(within(limit).properties(outages));
+            properties.extend(availability_check(limit).properties(outages));
         }
     }
 
@@ -274,8 +291,9 @@ impl FinishedRun<'_> {
     }
 
     /// Keeps missing coverage from deciding the outcome if the user accepts it, or if it is only a symptom.
-    fn settle_coverage(self, properties: &mut Vec<Property>) {
+    fn excuse_missing_coverage(self, properties: &mut Vec<Property>) {
         allow(&self.spec.config.allow_untested, properties);
+
         let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
         if properties.iter().any(is_undecided) {
             properties.iter_mut().for_each(inconclusive_if_coverage_failed);
@@ -289,9 +307,11 @@ impl FinishedRun<'_> {
             .get("defect")
             .filter(|_| verdict == RunOutcome::Pass);
         properties.extend(planted.map(|names| not_caught(names)));
+
         if (self.seen.is_cut_short || !self.seen.started) && verdict != RunOutcome::InsufficientCoverage {
             properties.iter_mut().for_each(not_exercised_if_cut_short);
         }
+
         properties.sort_by_key(|property| severity(property.verdict));
     }
 

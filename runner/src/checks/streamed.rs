@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_holds_is_counted_and_forgotten() {
+    fn valid_history_is_counted_without_keeping_operations() {
         let StreamingResult::Holds(streamed) = check_history("1") else {
             panic!("it holds");
         };
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_hold_is_left_to_the_judge() {
+    fn invalid_history_falls_back_to_full_check() {
         for (output, what) in [("null", "a stale read"), ("3", "a value that nobody wrote")] {
             let followed = check_history(output);
             assert!(

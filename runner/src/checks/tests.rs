@@ -167,7 +167,7 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
     )
 }
 
-fn plain(steps: &str) -> Report {
+fn default_report(steps: &str) -> Report {
     run(steps, |_| {})
 }
 
@@ -199,18 +199,21 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
 #[test]
 fn history_needs_reads_and_acknowledged_writes() {
     let lost = "write 1, kill, heal, final, read 0";
-    BuiltIn::Consistency.assert_both_sides(each("linearizable", [HEALTHY, lost, "write 1"].map(plain)));
-    BuiltIn::Durability.assert_both_sides(each("durability", [HEALTHY, lost, "heal, final, read 0"].map(plain)));
-    BuiltIn::EnoughOperations.assert_both_sides(each("enough-operations", [HEALTHY, "timeout 1"].map(plain)));
+    BuiltIn::Consistency.assert_both_sides(each("linearizable", [HEALTHY, lost, "write 1"].map(default_report)));
+    BuiltIn::Durability.assert_both_sides(each(
+        "durability",
+        [HEALTHY, lost, "heal, final, read 0"].map(default_report),
+    ));
+    BuiltIn::EnoughOperations.assert_both_sides(each("enough-operations", [HEALTHY, "timeout 1"].map(default_report)));
 
     let accepted = run("write 1", |run| run.flag = Some("--allow-untested=exercised"));
-    BuiltIn::Exercised.assert_both_sides(each("exercised", [plain("write 1"), accepted]));
+    BuiltIn::Exercised.assert_both_sides(each("exercised", [default_report("write 1"), accepted]));
 }
 
 #[test]
 fn crashes_need_requests() {
     let crashed = run(HEALTHY, |run| run.seen.unexpected_exits.push("n1 exited".to_owned()));
-    BuiltIn::NoCrash.assert_both_sides(each("no-crash", [plain(HEALTHY), crashed, plain("")]));
+    BuiltIn::NoCrash.assert_both_sides(each("no-crash", [default_report(HEALTHY), crashed, default_report("")]));
 
     let panic = FaultyCode {
         title: "n1 panicked".to_owned(),
@@ -225,8 +228,8 @@ fn crashes_need_requests() {
 fn only_the_nodes_that_served_are_named() {
     let routed = || run(HEALTHY, |run| with_clients(run, Some(Duration::ZERO)));
     let late = run(HEALTHY, |run| with_clients(run, None));
-    let recovery = each("progress-after-heal", [routed(), late, plain(HEALTHY)]);
-    let reads = each("final-reads", [routed(), plain(HEALTHY)]);
+    let recovery = each("progress-after-heal", [routed(), late, default_report(HEALTHY)]);
+    let reads = each("final-reads", [routed(), default_report(HEALTHY)]);
 
     assert_eq!(recovery[0].detail, "n1 completed a write and a read within 0.00 s");
     assert_eq!(reads[0].detail, "3 reads, all served by n1");
@@ -258,16 +261,16 @@ fn untested_followers_are_named_without_failing_the_run() {
 #[test]
 fn power_failure_needs_a_write_a_file_and_a_later_read() {
     for untested in [
-        plain("kill, write 1, read 1"),
-        plain("write 1, read 1, kill"),
-        plain("begin 1, kill, finish 0, read 1"),
+        default_report("kill, write 1, read 1"),
+        default_report("write 1, read 1, kill"),
+        default_report("begin 1, kill, finish 0, read 1"),
         run(HEALTHY, |run| run.measured.nodes_without_files = vec![NodeId(1)]),
         run(HEALTHY, |run| {
             run.measured.files_outside_data = ["a.log".into(), "wal/1".into()].into()
         }),
     ] {
         assert_eq!(untested.verdict.exit_code, 3);
-        BuiltIn::PowerFailure.assert_both_sides(each("power-failure", [plain(HEALTHY), untested]));
+        BuiltIn::PowerFailure.assert_both_sides(each("power-failure", [default_report(HEALTHY), untested]));
     }
 }
 
@@ -293,7 +296,7 @@ fn node_that_seems_to_serve_while_it_is_down_is_bypassed() {
 #[test]
 fn isolation_needs_transactions_that_overlap_in_the_server() {
     let concurrent = "begin 1, read 0, finish 0, kill, read 1";
-    BuiltIn::Concurrency.assert_both_sides(each("concurrency", [concurrent, HEALTHY].map(plain)));
+    BuiltIn::Concurrency.assert_both_sides(each("concurrency", [concurrent, HEALTHY].map(default_report)));
 
     let pooled = [5, 0].map(|count| run(concurrent, |run| run.measured.overlapping_transactions = Some(count)));
     assert_eq!(pooled.map(|report| report.verdict.exit_code), [0, 3]);
@@ -301,9 +304,12 @@ fn isolation_needs_transactions_that_overlap_in_the_server() {
 
 #[test]
 fn faults_need_an_effect() {
-    BuiltIn::Faults.assert_both_sides(each("faults", [HEALTHY, "write 1"].map(plain)));
-    BuiltIn::FaultsEffective.assert_both_sides(each("faults-effective", [HEALTHY, "miss"].map(plain)));
-    BuiltIn::LeaderChange.assert_both_sides(each("leader-change", ["leader 1, leader 2", "leader 1"].map(plain)));
+    BuiltIn::Faults.assert_both_sides(each("faults", [HEALTHY, "write 1"].map(default_report)));
+    BuiltIn::FaultsEffective.assert_both_sides(each("faults-effective", [HEALTHY, "miss"].map(default_report)));
+    BuiltIn::LeaderChange.assert_both_sides(each(
+        "leader-change",
+        ["leader 1, leader 2", "leader 1"].map(default_report),
+    ));
     BuiltIn::Snapshots.assert_both_sides([1, 0].map(|received| {
         Snapshots {
             made: 1,
@@ -313,7 +319,7 @@ fn faults_need_an_effect() {
         .property()
     }));
 
-    let headline = plain(HEALTHY).verdict.headline;
+    let headline = default_report(HEALTHY).verdict.headline;
     assert!(
         headline.contains("; 1 fault saw no successful operation (see --max-outage)"),
         "{headline}"

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_step_is_found_where_the_cause_is() {
+    fn finds_jump_in_failure_rate_at_the_cause() {
         let cause = Duration::from_millis(7_321);
         let points = curve(Duration::from_secs(60), 8, 2, |at, seed| Some(at >= cause || seed == 3));
         let step = step(&points).expect("a step");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_makes_no_step() {
+    fn random_noise_is_no_jump_in_failure_rate() {
         let failed = [4, 5, 5, 7, 7, 3, 2, 3, 1, 2, 4, 4, 8, 8];
         let points: Vec<FailureRate> = (0..)
             .zip(failed)
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_always_fails_has_no_step_and_time_may_run_out() {
+    fn handles_constant_failure_rate_and_exhausted_budget() {
         let points = curve(Duration::from_secs(8), 4, 1, |_, _| Some(true));
         assert_eq!((points.len(), step(&points)), (9, None));
         assert_eq!(

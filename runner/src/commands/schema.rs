@@ -16,12 +16,12 @@ use crate::config::{RunConfig, extensions, nemesis, search_table};
 
 /// Returns the schema of a system file.
 pub fn system() -> Value {
-    let mut schema = derived::<SystemDocument>();
+    let mut schema = derive_inline_schema::<SystemDocument>();
     // The runner parses these parts of the file.
     for mut part in [
-        derived::<extensions::Document>(),
-        derived::<nemesis::tables::Document>(),
-        derived::<search_table::Document>(),
+        derive_inline_schema::<extensions::Document>(),
+        derive_inline_schema::<nemesis::tables::Document>(),
+        derive_inline_schema::<search_table::Document>(),
     ] {
         properties(&mut schema).append(properties(&mut part));
     }
@@ -31,7 +31,7 @@ pub fn system() -> Value {
 
 /// Returns the schema of a campaign file.
 pub fn campaign() -> Value {
-    let mut schema = derived::<document::Document>();
+    let mut schema = derive_inline_schema::<document::Document>();
     let runs = &mut schema["properties"]["runs"]["items"];
     let mut command = RunConfig::augment_args(clap::Command::new("run"));
     command.build();
@@ -114,7 +114,7 @@ fn properties(schema: &mut Value) -> &mut Map<String, Value> {
 }
 
 /// Derives a schema without references, in the draft that most editors support.
-fn derived<T: JsonSchema>() -> Value {
+fn derive_inline_schema<T: JsonSchema>() -> Value {
     let mut settings = SchemaSettings::draft07();
     settings.inline_subschemas = true;
     let settings = settings.with_transform(schemars::transform::RecursiveTransform(adapt_to_toml));

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_a_line_and_a_remedy() {
+    fn search_table_errors_have_line_and_fix() {
         for (search, remedy) in [
             ("vary = [\"sise\"]", "size"),
             ("vary = [\"free\"]", "list them"),

@@ -81,7 +81,7 @@ impl<T: Target> RegistryTarget<T> {
     }
 
     /// Returns the target of a custom fault. Its turns begin with a node that the seed selects.
-    fn next_turn(&mut self, scheduled: &Scheduled) -> Option<Select> {
+    fn next_custom_target(&mut self, scheduled: &Scheduled) -> Option<Select> {
         let target = self.find(scheduled).ok()?.target();
         let members = self.world.nodes();
         let turn = self.turns.entry(fault_name(scheduled).to_owned()).or_insert(self.seed);
@@ -163,7 +163,7 @@ impl<T: Target> Target for RegistryTarget<T> {
         let written = self.nemesis.sequence.iter().flat_map(|drawn| &drawn.retargets);
         match (written.rev().find(|(other, _)| other == step), &step.fault) {
             (Some((_, retarget)), _) => Some(retarget.clone()),
-            (None, Scheduled::Recorded { .. }) => self.next_turn(&step.fault).map(Retarget::To),
+            (None, Scheduled::Recorded { .. }) => self.next_custom_target(&step.fault).map(Retarget::To),
             (None, _) => None,
         }
     }

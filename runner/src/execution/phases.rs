@@ -1,4 +1,14 @@
 //! The phases of a run on a started cluster, in any world: safety under faults, heal, liveness, final reads.
+//!
+//! ```text
+//! safety       clients issue operations while the nemesis injects faults
+//! heal         every fault has been undone
+//! liveness     each node must serve a write and a read within the liveness bound
+//! final reads  each key is read through each node, and the replicas are compared
+//! ```
+//!
+//! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
+//! skips to the final reads, and `stop` skips those too.
 
 mod followers;
 mod pile_ups;
@@ -34,7 +44,7 @@ use crate::execution::timing::RunObserver;
 use crate::execution::{ActiveRun, Progress, Stage};
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
-const CLIENTS_WITHIN: Duration = Duration::from_secs(60);
+const CLIENT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between two checks of a condition that the run waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -72,7 +82,7 @@ impl<'a, W: World> Phases<'a, W> {
         }
     }
 
-    /// Runs all phases, and adds to `seen` what they found beside the history.
+    /// Runs all phases, and adds to `seen` the observations that are not part of the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbe> {
         let keys = self.safety(schedule, seen).await;
 
@@ -124,6 +134,9 @@ impl<'a, W: World> Phases<'a, W> {
     async fn final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
+
+        // A store that may serve stale data gets time to catch up. Otherwise, a write that is only late would look
+        // lost.
         let converging = self
             .spec
             .checks
@@ -132,6 +145,7 @@ impl<'a, W: World> Phases<'a, W> {
         if let Some(specification) = converging {
             self.await_convergence(specification, &keys, seen).await;
         }
+
         let catch_up = CATCH_UP_TIME * u32::from(converging.is_none() && self.spec.checks.allows_stale_reads());
         let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
         while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
@@ -140,6 +154,7 @@ impl<'a, W: World> Phases<'a, W> {
         if self.stopped() {
             return;
         }
+
         self.progress.stage(Stage::FinalReads);
         self.begin(Phase::FinalReads);
         seen.final_reads = Some(self.read_on_each_node(keys, true, seen).await);
@@ -154,6 +169,7 @@ impl<'a, W: World> Phases<'a, W> {
     ) -> Vec<NodeReads> {
         let bound = self.spec.checks.liveness_bound;
         let first = self.spec.clients.count + self.spec.nodes_max();
+
         let reads = self.on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
             if !is_final {
@@ -172,6 +188,7 @@ impl<'a, W: World> Phases<'a, W> {
         if self.has_workload_ended() {
             return;
         }
+
         let bound = self.spec.checks.liveness_bound;
         if let Some(cluster) = self.cluster.filter(|_| !seen.have_replicas_diverged()) {
             seen.holdings = NodeDumps::at_rest(cluster, bound).await;
@@ -180,29 +197,30 @@ impl<'a, W: World> Phases<'a, W> {
             return;
         }
 
-        let mut rest = Agreement::default();
+        let mut final_agreement = Agreement::default();
         self.members(self.spec.config.op_timeout())
-            .rest(self.world.env(), bound, &mut rest)
+            .rest(self.world.env(), bound, &mut final_agreement)
             .await;
-        if let Some(difference) = &mut rest.difference {
+        if let Some(difference) = &mut final_agreement.difference {
             difference.seen = self.recorder.elapsed();
         }
-        seen.agreement = Some(seen.agreement.take().unwrap_or_default().and(rest));
+        seen.agreement = Some(seen.agreement.take().unwrap_or_default().and(final_agreement));
     }
 
-    /// Reads through every node until the final reads would miss nothing, or until that has not come closer for the
+    /// Reads through every node until nothing is missing, or until the number of missing items has not fallen for the
     /// liveness bound. Replicas catch up meanwhile, and a queue redelivers its messages.
     async fn await_convergence(&self, specification: &str, keys: &BTreeSet<String>, seen: &mut Observations) {
         let clock = self.world.env().clock();
         let bound = self.spec.checks.liveness_bound;
-        let places = (self.spec.clients.count..).zip(self.world.nodes());
-        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        let assignments = (self.spec.clients.count..).zip(self.world.nodes());
+        let mut clients: Vec<_> = assignments.map(|(number, node)| self.client(node, number)).collect();
         for state in &mut clients {
             state.generator.defer_drain();
         }
         self.start_clients(&mut clients).await;
-        let mut fewest = usize::MAX;
-        let mut since = clock.monotonic();
+
+        let mut fewest_missing = usize::MAX;
+        let mut last_progress = clock.monotonic();
         while !self.stopped() {
             let tasks = clients.into_iter().map(|mut state| {
                 let keys = keys.clone();
@@ -214,18 +232,21 @@ impl<'a, W: World> Phases<'a, W> {
                 })
             });
             clients = join(tasks.collect(), seen).await;
+
             let missing = match self.recorder.events() {
                 Ok(events) => convergence::missing(specification, &events),
                 Err(error) => return seen.harness_errors.push(format!("cannot read the history: {error}")),
             };
-            if missing < fewest {
-                fewest = missing;
-                since = clock.monotonic();
+            if missing < fewest_missing {
+                fewest_missing = missing;
+                last_progress = clock.monotonic();
             }
-            let waited = clock.monotonic().saturating_sub(since);
+
+            let waited = clock.monotonic().saturating_sub(last_progress);
             if missing == 0 || waited >= bound {
                 return;
             }
+
             // Each round reads the whole history, so the rounds get rarer.
             let next = clock.monotonic() + (waited / 2).max(POLL_INTERVAL).min(bound - waited);
             while !self.stopped() && clock.monotonic() < next {
@@ -237,24 +258,27 @@ impl<'a, W: World> Phases<'a, W> {
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
     async fn safety(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
         let nodes = self.world.homes();
-        let of_client = |number| self.client(nodes[number as usize % nodes.len()], number);
-        let mut clients: Vec<_> = (0..self.spec.clients.count).map(of_client).collect();
+        let create_client = |number| self.client(nodes[number as usize % nodes.len()], number);
+        let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
         self.start_clients(&mut clients).await;
+
         self.progress.stage(Stage::Safety);
         self.begin(Phase::Safety);
         if let Some(first) = clients.first_mut() {
             self.set_up(first, seen).await;
         }
+
         // With adaptive timing, the end is not known yet, so the clients work until they are told to stop.
-        let extended = self
+        let adaptive = self
             .spec
             .nemesis
             .adaptive_timing
             .map(|bounds| (bounds, Arc::<AtomicBool>::default()));
-        let limit = extended.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
+        let limit = adaptive.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
+
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
-            state.stop = Arc::clone(extended.as_ref().map_or(self.ends_workload, |(_, is_over)| is_over));
+            state.stop = Arc::clone(adaptive.as_ref().map_or(self.ends_workload, |(_, is_over)| is_over));
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.work();
@@ -262,34 +286,40 @@ impl<'a, W: World> Phases<'a, W> {
                 tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
             }));
         }
-        let over = Arc::new(AtomicBool::new(false));
-        let is_watched = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
-        let watching = is_watched.then(|| self.watch(&over));
+
+        // The replica comparison and the pile-ups run alongside the workload until this flag is set.
+        let workload_done = Arc::new(AtomicBool::new(false));
+        let compares_continuously = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
+        let comparison = compares_continuously.then(|| self.monitor_replicas(&workload_done));
+
         let mut target = self.world.target();
         let env = self.world.env();
         let faults_and_workload = async {
-            let driven = match &extended {
+            let nemesis_result = match &adaptive {
                 Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
                 None => {
                     tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
                 }
             };
+
             let mut keys = BTreeSet::new();
             for report in join(tasks, seen).await {
                 keys.extend(report.keys);
             }
-            over.store(true, Ordering::SeqCst);
-            (driven, keys)
+            workload_done.store(true, Ordering::SeqCst);
+            (nemesis_result, keys)
         };
-        let ((driven, mut keys), raced) = futures_util::future::join(faults_and_workload, self.pile_up(&over)).await;
-        keys.extend(raced);
-        if let Some(watching) = watching {
-            seen.agreement = join(vec![watching], seen).await.pop();
+        let ((nemesis_result, mut keys), pile_up_keys) =
+            futures_util::future::join(faults_and_workload, self.pile_up(&workload_done)).await;
+        keys.extend(pile_up_keys);
+        if let Some(comparison) = comparison {
+            seen.agreement = join(vec![comparison], seen).await.pop();
         }
+
         // No fault is active between two faults of the schedule, so the heal is short unless the run was cut short.
         self.progress.stage(Stage::Heal);
         self.begin(Phase::Heal);
-        if let Err(error) = driven.healed {
+        if let Err(error) = nemesis_result.healed {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));
         }
@@ -310,10 +340,11 @@ impl<'a, W: World> Phases<'a, W> {
         let began = env.clock().monotonic();
         let limit = self.spec.time_limit;
         let end = OnceLock::new();
+
         let drive = async {
             let observer = RunObserver { recorder, progress };
             let mut timing = bounds.timing(&observer);
-            let driven = drive_with(
+            let nemesis_result = drive_with(
                 env,
                 target,
                 recorder,
@@ -323,14 +354,16 @@ impl<'a, W: World> Phases<'a, W> {
             )
             .await;
             end.get_or_init(|| began + limit + timing.delay());
-            driven
+            nemesis_result
         };
+
         let stop_clients = async {
             while !self.has_workload_ended() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
                 <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
             }
             is_over.store(true, Ordering::SeqCst);
         };
+
         futures_util::future::join(drive, stop_clients).await.0
     }
 
@@ -339,9 +372,11 @@ impl<'a, W: World> Phases<'a, W> {
         if state.generator.setup().is_empty() {
             return;
         }
+
         let (mut worker, generator) = state.work();
         // An indeterminate operation retires its process, so the setup has one of its own.
         worker.process = worker.recorder.new_process();
+
         let bound = self.spec.checks.liveness_bound;
         if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
             && !self.stop.swap(true, Ordering::SeqCst)
@@ -352,20 +387,22 @@ impl<'a, W: World> Phases<'a, W> {
         }
     }
 
-    /// Compares the members repeatedly until `over` is set.
+    /// Compares the members repeatedly until `workload_done` is set.
     ///
     /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
-    fn watch(&self, over: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
+    fn monitor_replicas(&self, workload_done: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
         let members = self.members(ANSWER_WITHIN);
         let recorder = self.recorder.clone();
-        let over = Arc::clone(over);
+        let workload_done = Arc::clone(workload_done);
         let stop = Arc::clone(self.stop);
         let ends_workload = Arc::clone(self.ends_workload);
-        let ends = self.spec.config.fail_fast || self.spec.clients.workload.profile().isolates_divergence;
+        let stops_at_divergence =
+            self.spec.config.fail_fast || self.spec.clients.workload.profile().isolates_divergence;
+
         self.world.spawn(self.spec.total_clients(), async move {
-            let is_over = || over.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
+            let is_over = || workload_done.load(Ordering::SeqCst) || stop.load(Ordering::SeqCst);
             let agreement = members.watch::<W::Env>(|| recorder.elapsed(), is_over).await;
-            if ends && agreement.difference.is_some() {
+            if stops_at_divergence && agreement.difference.is_some() {
                 stop.store(true, Ordering::SeqCst);
                 ends_workload.store(true, Ordering::SeqCst);
             }
@@ -390,9 +427,10 @@ impl<'a, W: World> Phases<'a, W> {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let places = (first..).zip(self.world.nodes());
-        let mut clients: Vec<_> = places.map(|(number, node)| self.client(node, number)).collect();
+        let assignments = (first..).zip(self.world.nodes());
+        let mut clients: Vec<_> = assignments.map(|(number, node)| self.client(node, number)).collect();
         self.start_clients(&mut clients).await;
+
         let tasks = (first..).zip(clients);
         let tasks = tasks
             .map(|(number, state)| self.world.spawn(number, task(state)))
@@ -406,8 +444,9 @@ impl<'a, W: World> Phases<'a, W> {
         if !self.spec.system.has_configured_client || self.spec.system.has_declared_client {
             return;
         }
+
         let clock = self.world.env().clock();
-        let until = clock.monotonic().saturating_add(CLIENTS_WITHIN);
+        let until = clock.monotonic().saturating_add(CLIENT_START_TIMEOUT);
         let starts = clients.iter_mut().map(|state| async move {
             let within = Settings::CONNECT_TIMEOUT;
             while !self.stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
@@ -432,6 +471,7 @@ impl<'a, W: World> Phases<'a, W> {
         };
         let rate = self.spec.clients.rate;
         let rate = self.load.as_ref().map_or(rate, |load| load.active_rate(rate));
+
         let (env, client) = self.world.client(number, node);
         ClientState {
             env,
@@ -464,14 +504,14 @@ impl<'a, W: World> Phases<'a, W> {
 }
 
 async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observations) -> Vec<T> {
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for task in tasks {
         match task.await {
-            Ok(what) => found.push(what),
+            Ok(result) => results.push(result),
             Err(lost) => seen.harness_errors.push(lost.to_string()),
         }
     }
-    found
+    results
 }
 
 /// A client with everything that it needs to work.

@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn file_and_memory_have_one_order_and_nothing_is_added_after_the_end() {
+    fn file_matches_memory_order_and_ignores_events_after_close() {
         let folder = tempfile::tempdir().expect("a folder");
         let recorder = Recorder::create(folder.path(), Box::new(Ticks(AtomicU64::new(0))), 2).expect("a file");
         assert_eq!(recorder.new_process(), ProcessId(2));

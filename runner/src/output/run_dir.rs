@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_made_is_named_with_the_remedy() {
+    fn directory_creation_error_has_path_and_fix() {
         let runs = tempfile::tempdir().expect("a directory");
         let file = runs.path().join("file");
         fs::write(&file, "x").expect("writes");

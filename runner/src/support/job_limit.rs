@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_follows_the_idle_time_one_test_at_a_time() {
+    fn job_limit_tracks_idle_cpu_in_steps_of_one() {
         assert_eq!(adjusted(3, 3, 0.9), 4);
         assert_eq!(adjusted(4, 4, 0.2), 4);
         assert_eq!(adjusted(4, 4, 0.0), 3);

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_named_as_it_was_called() {
+    fn command_name_matches_invocation() {
         assert_eq!(invocation(Some("tribunal"), false), "tribunal");
         assert_eq!(
             invocation(Some("./my builds/tribunal"), false),

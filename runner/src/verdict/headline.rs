@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_headline_says_what_happened() {
+    fn headline_describes_outcome() {
         use AnomalyClass::{BrokenPromise, MembersDiffer, NotLinearizable, StaleRead, WrongAnswer};
         for (property, class, expected) in [
             ("linearizable", StaleRead, "not linearizable · key k5: stale read"),

@@ -1,7 +1,17 @@
 //! Reduces the properties of a run to one outcome and one exit code.
 //!
 //! A violation always wins, then a harness error, an interruption, too little coverage, and an exhausted budget.
-//! A pass is not what remains: at least one promise of the store must hold, with a witness.
+//! A pass needs evidence: at least one safety or liveness property must hold with a witness, which is an observation
+//! that could have violated it.
+//!
+//! ```text
+//! safety    coverage   outcome
+//! pass      pass       pass (exit code 0)
+//! fail      fail       violation (1)
+//! unknown   pass       inconclusive (2)
+//! pass      fail       insufficient coverage (3)
+//! vacuous   pass       insufficient coverage (3), because nothing was shown to hold
+//! ```
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -86,6 +96,7 @@ pub(crate) fn add_up(sum: &mut Vec<Property>, properties: &[Property]) {
         Outcome::Error => 3,
         Outcome::Fail => 4,
     };
+
     for property in properties {
         match sum.iter_mut().find(|known| known.id == property.id) {
             Some(known) if rank(property) > rank(known) => *known = property.clone(),
@@ -225,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn pass_needs_a_promise_with_a_witness() {
+    fn pass_requires_property_with_witness() {
         let no_crash = |observations| BuiltIn::NoCrash.property(Assessment::counted(observations, String::new()));
         let mut properties = vec![
             property(PropertyClass::Coverage, Outcome::Pass),
@@ -267,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_changes_what_scripts_see_and_nothing_else() {
+    fn exit_policy_changes_only_exit_code() {
         let default = ExitPolicy::default();
         assert_eq!(
             [RunOutcome::Pass, RunOutcome::Violation, RunOutcome::Inconclusive].map(|outcome| default.code(outcome)),

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_that_shows_nothing_is_not_praised() {
+    fn low_sensitivity_is_reported() {
         let property = |stale, lost| {
             let caught = |mutation, caught| Caught {
                 mutation,

@@ -14,9 +14,9 @@ use tribunal_runner::campaigns::{Earlier, Results, Reuse};
 use tribunal_runner::run_dir::RunDir;
 use tribunal_runner::settings::CoverageFlags;
 
+use crate::cli::console::results::VerdictArgs;
+use crate::cli::console::{output, terminal};
 use crate::cli::exit::{Exit, Fatal, usage};
-use crate::cli::results::VerdictArgs;
-use crate::cli::{output, terminal};
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
@@ -164,7 +164,7 @@ impl FinishArgs {
             on_github(&summary, results.path());
         }
         if self.results.out.is_none() {
-            crate::cli::results::update_index(&self.runs_dir);
+            crate::cli::console::results::update_index(&self.runs_dir);
         }
         self.results
             .verdict
@@ -172,7 +172,7 @@ impl FinishArgs {
         if self.results.json {
             output::record(&summary);
         } else {
-            terminal::closing(&pages::last_lines_with_notes(
+            terminal::print_closing(&pages::last_lines_with_notes(
                 &summary,
                 &results.path().display().to_string(),
                 &notes,

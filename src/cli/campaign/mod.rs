@@ -1,6 +1,7 @@
 //! `tribunal campaign`: executes every run that a file describes, and reports which failures are new.
 
 mod finish;
+pub(super) mod merge;
 pub(super) mod search;
 
 use std::path::PathBuf;
@@ -18,10 +19,11 @@ use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
 
+use super::console::progress::ManyRuns;
 use super::exit::{Exit, usage};
-use super::progress::ManyRuns;
+use super::ignored;
+use super::process::interrupt;
 use super::values::positive_duration;
-use super::{ignored, interrupt};
 
 /// Flags of `tribunal campaign`.
 #[derive(Clone, Debug, Args)]
@@ -50,8 +52,12 @@ pub struct CampaignArgs {
     finish: FinishArgs,
 }
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected I/N with I from 1 to N, such as 1/3")]
+struct InvalidShard;
+
 /// Parses `I/N`.
-fn shard(text: &str) -> Result<Shard, String> {
+fn shard(text: &str) -> Result<Shard, InvalidShard> {
     let parts = text.split_once('/').and_then(|(number, of)| {
         let shard = Shard {
             number: number.parse().ok()?,
@@ -59,10 +65,10 @@ fn shard(text: &str) -> Result<Shard, String> {
         };
         ((1..=folder::SHARDS_MAX).contains(&shard.of) && (1..=shard.of).contains(&shard.number)).then_some(shard)
     });
-    parts.ok_or_else(|| "expected I/N with I from 1 to N, such as 1/3".to_owned())
+    parts.ok_or(InvalidShard)
 }
 
-fn reuse(shard: Option<Shard>) -> Reuse {
+fn reuse_policy(shard: Option<Shard>) -> Reuse {
     shard.map_or(Reuse::Unfinished, |_| Reuse::SameSystem)
 }
 
@@ -84,7 +90,7 @@ pub fn run(args: CampaignArgs) -> Exit {
     let (mut results, earlier) = args.finish.open(
         plan.clone(),
         Some(campaign.fingerprint()),
-        reuse(args.shard),
+        reuse_policy(args.shard),
         baseline.as_ref(),
     )?;
     if earlier == Earlier::Finished {
@@ -126,7 +132,7 @@ pub fn run(args: CampaignArgs) -> Exit {
     }
     let is_interrupted = interrupted.load(Ordering::SeqCst);
     if is_interrupted {
-        let words = with_out(redacted_command_line().skip(1), &path);
+        let words = command_with_out_dir(redacted_command_line().skip(1), &path);
         say!("resume: {} {}", program(), words.join(" "));
     }
     args.finish.finish(&results, baseline.as_ref(), is_interrupted)
@@ -141,7 +147,7 @@ fn list(plan: &CampaignPlan) {
 }
 
 /// Returns the words of this command line, quoted for a shell, with this directory for the results.
-fn with_out(mut words: impl Iterator<Item = String>, directory: &str) -> Vec<String> {
+fn command_with_out_dir(mut words: impl Iterator<Item = String>, directory: &str) -> Vec<String> {
     let mut kept = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
@@ -159,9 +165,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_campaign_goes_on_with_all_of_its_flags() {
+    fn resume_command_keeps_all_flags() {
         let words = "campaign same.toml --out=x --baseline last --only-new --out y --shard 1/3";
-        let words = with_out(words.split(' ').map(str::to_owned), "my runs");
+        let words = command_with_out_dir(words.split(' ').map(str::to_owned), "my runs");
         assert_eq!(
             words.join(" "),
             "campaign same.toml --baseline last --only-new --shard 1/3 --out 'my runs'"

@@ -15,11 +15,12 @@ use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
 
 use super::finish::{FinishArgs, ResultArgs};
-use super::{reuse, shard, with_out};
+use super::{command_with_out_dir, reuse_policy, shard};
+use crate::cli::console::progress::ManyRuns;
 use crate::cli::exit::{Exit, usage};
-use crate::cli::progress::ManyRuns;
+use crate::cli::ignored;
+use crate::cli::process::interrupt;
 use crate::cli::values::positive_duration;
-use crate::cli::{ignored, interrupt};
 
 /// Number of tests that `--list` prints.
 const LISTED: usize = 30;
@@ -81,7 +82,7 @@ pub fn run(args: SearchArgs) -> Exit {
     let (mut results, earlier) = finish.open(
         search.plan().clone(),
         Some(search.fingerprint()),
-        reuse(args.shard),
+        reuse_policy(args.shard),
         baseline.as_ref(),
     )?;
     if earlier == Earlier::Finished {
@@ -120,7 +121,7 @@ pub fn run(args: SearchArgs) -> Exit {
         say!(
             "resume: {} {}",
             program(),
-            with_out(redacted_command_line().skip(1), &path).join(" ")
+            command_with_out_dir(redacted_command_line().skip(1), &path).join(" ")
         );
     }
     finish.finish(&results, baseline.as_ref(), is_interrupted)

@@ -32,7 +32,7 @@ pub fn infer(guess: Guess, events: &[Event], origin: &Origin<'_>) -> anyhow::Res
     };
     match could.as_slice() {
         [] => {
-            let (event, reason) = misfit(events);
+            let (event, reason) = first_unsupported_event(events);
             bail!(
                 "{}: cannot infer the specification; {reason}. Pass --spec (see `{} list specifications`) or --model, \
                  or rename the functions with --mapping",
@@ -53,7 +53,7 @@ pub fn infer(guess: Guess, events: &[Event], origin: &Origin<'_>) -> anyhow::Res
 }
 
 /// Returns the first event that fits no specification, and the reason.
-fn misfit(events: &[Event]) -> (Option<Seq>, String) {
+fn first_unsupported_event(events: &[Event]) -> (Option<Seq>, String) {
     let mut functions: BTreeMap<&str, (usize, &Invocation)> = BTreeMap::new();
     for event in events {
         if let Event::Invoke(invocation) = event {

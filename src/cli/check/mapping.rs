@@ -95,8 +95,8 @@ impl Reading<'_> {
             };
             if is_different {
                 let guess = ambiguity.guess();
-                let first = described(outcome);
-                let second = described(other);
+                let first = describe_outcome(outcome);
+                let second = describe_outcome(other);
                 let reason = format!("With \"{guess}\" the history {first}, and with \"{meaning}\" it {second}");
                 return Err(self.reject(ambiguity, &reason));
             }
@@ -133,7 +133,7 @@ impl Reading<'_> {
     }
 }
 
-fn described(outcome: Outcome) -> &'static str {
+fn describe_outcome(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Pass => "passes",
         Outcome::Fail => "has a violation",

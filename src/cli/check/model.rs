@@ -15,9 +15,9 @@ use tribunal_runner::{ExternalModel, ModelResult};
 use super::foreign::Origin;
 use super::mapping::Reading;
 use super::{CheckArgs, Progress, locate, open_quietly, say_how_read, say_if_truncated, watch};
+use crate::cli::console::results;
 use crate::cli::exit::{Fatal, usage};
-use crate::cli::limits::Limits;
-use crate::cli::results;
+use crate::cli::process::limits::Limits;
 
 /// Most other readings of a file that are offered to a model.
 const ATTEMPTS_MAX: usize = 12;
@@ -33,16 +33,16 @@ pub(super) fn check(
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
     let watched = watch(limits, &history, String::new(), policy, progress);
-    let first = Loaded::read(&history, args.read_options()).map_err(usage)?;
+    let first = LoadedHistory::read(&history, args.read_options()).map_err(usage)?;
     // The model enforces the time limit, and reports whether it was slow or hung.
-    watched.is_judged();
+    watched.mark_checked();
     let checker = ModelChecker {
         args,
         model,
         history: &history,
         limits,
     };
-    let (loaded, mut result) = checker.settle(first).map_err(usage)?;
+    let (loaded, mut result) = checker.check_and_infer_mapping(first).map_err(usage)?;
     say_how_read(&loaded.stream, &history);
     checker.require_certain(&loaded, &result).map_err(usage)?;
     Origin::of(&loaded.stream, &history, &loaded.options).annotate(&mut result.judgement, 0);
@@ -66,13 +66,13 @@ pub(super) fn check(
 }
 
 /// A history under one reading of its file.
-struct Loaded {
+struct LoadedHistory {
     options: ReadOptions,
     stream: Stream,
     events: Vec<Event>,
 }
 
-impl Loaded {
+impl LoadedHistory {
     fn read(history: &Path, options: ReadOptions) -> anyhow::Result<Self> {
         let mut stream = open_quietly(history, &options)?;
         let events = stream.read_all()?;
@@ -107,7 +107,7 @@ impl ModelChecker<'_> {
         self.args.checker_options(&self.limits, None)
     }
 
-    fn check(&self, loaded: &Loaded) -> anyhow::Result<ModelResult> {
+    fn check(&self, loaded: &LoadedHistory) -> anyhow::Result<ModelResult> {
         let result = self
             .model
             .judge(&loaded.events, &self.options(), !self.args.no_sensitivity);
@@ -116,7 +116,7 @@ impl ModelChecker<'_> {
 
     /// Checks the history, and lets the model settle what its functions are called and which values they have. Only
     /// the model knows that: under a wrong reading, it crashes or rejects the history.
-    fn settle(&self, mut loaded: Loaded) -> anyhow::Result<(Loaded, ModelResult)> {
+    fn check_and_infer_mapping(&self, mut loaded: LoadedHistory) -> anyhow::Result<(LoadedHistory, ModelResult)> {
         let mut result = self.check(&loaded)?;
         let mut attempts = 0..ATTEMPTS_MAX;
         'improved: while matches!(result.judgement.outcome, Outcome::Error | Outcome::Fail) && self.history.is_file() {
@@ -125,7 +125,7 @@ impl ModelChecker<'_> {
                 .into_iter()
                 .zip(&mut attempts)
             {
-                let other = Loaded::read(self.history, options)?;
+                let other = LoadedHistory::read(self.history, options)?;
                 let other_result = self.check(&other)?;
                 let outcome = other_result.judgement.outcome;
                 if outcome == Outcome::Pass || has_crashed && outcome == Outcome::Fail {
@@ -140,7 +140,7 @@ impl ModelChecker<'_> {
     }
 
     /// Returns an error if the result may be due to a wrong guess about the file.
-    fn require_certain(&self, loaded: &Loaded, result: &ModelResult) -> anyhow::Result<()> {
+    fn require_certain(&self, loaded: &LoadedHistory, result: &ModelResult) -> anyhow::Result<()> {
         let Some(reading) = loaded.reading(self.history) else {
             return Ok(());
         };
@@ -162,7 +162,7 @@ impl ModelChecker<'_> {
 }
 
 /// Returns the options for each other way to present the operations to a model.
-fn other_readings(loaded: &Loaded, history: &Path, has_crashed: bool) -> Vec<ReadOptions> {
+fn other_readings(loaded: &LoadedHistory, history: &Path, has_crashed: bool) -> Vec<ReadOptions> {
     let Some(reading) = loaded.reading(history) else {
         return Vec::new();
     };

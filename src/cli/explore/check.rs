@@ -10,9 +10,9 @@ use itertools::Itertools as _;
 use tribunal_exploration::{Layer, Progress, STATE_BYTES};
 
 use super::{Bounds, finish};
-use crate::cli::bare::ReportArgs;
+use crate::cli::console::report_args::ReportArgs;
+use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
-use crate::cli::{interrupt, limits};
 use tribunal_runner::explore::{Exploration, StopReason};
 use tribunal_runner::verdict::grouped;
 

@@ -9,7 +9,7 @@ mod walk;
 use clap::{Args, Subcommand};
 use tribunal_exploration::{Defect, Layer, Settings, TraceStep};
 
-use super::bare::ReportArgs;
+use super::console::report_args::ReportArgs;
 use super::exit::{Exit, usage_unless_unwritable};
 use super::say_if_slow;
 use tribunal_runner::explore::Exploration;
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_change_what_they_name_and_a_defect_brings_its_layer() {
+    fn bound_flags_override_settings_and_defect_selects_its_layer() {
         let settings = bounds(None).settings(Some(Layer::Members)).expect("within range");
         let usual = Layer::Members.settings();
         assert_eq!((settings.nodes, settings.founders), (4, usual.founders));

@@ -10,9 +10,9 @@ use tribunal_runner::verdict::grouped;
 use tribunal_store::defect::Defect;
 
 use super::print_steps;
-use crate::cli::bare::ReportArgs;
-use crate::cli::interrupt;
-use crate::cli::progress::Throttle;
+use crate::cli::console::progress::Throttle;
+use crate::cli::console::report_args::ReportArgs;
+use crate::cli::process::interrupt;
 
 /// Flags of `tribunal explore replay`.
 #[derive(Clone, Debug, Args)]

@@ -10,9 +10,10 @@ use tribunal_runner::explore::Validation;
 use tribunal_runner::settings::SimulationFlags;
 use tribunal_runner::threads::cores;
 
-use crate::cli::bare::ReportArgs;
+use crate::cli::console::report_args::ReportArgs;
+use crate::cli::ignored;
+use crate::cli::process::interrupt;
 use crate::cli::values::{Seeds, seeds};
-use crate::cli::{ignored, interrupt};
 
 /// Flags of `tribunal explore validate`.
 #[derive(Clone, Debug, Args)]

@@ -6,8 +6,8 @@ use clap::Args;
 use tribunal_exploration::{Layer, Settings};
 
 use super::{Bounds, finish};
-use crate::cli::bare::ReportArgs;
-use crate::cli::interrupt;
+use crate::cli::console::report_args::ReportArgs;
+use crate::cli::process::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
 use tribunal_runner::explore::Exploration;

@@ -2,7 +2,7 @@ use clap::Args as _;
 use tribunal_runner::RunConfig;
 
 use super::*;
-use crate::cli::help;
+use crate::cli::info::help;
 
 /// The flags of each command that need no rule, because the command applies them, rejects them, or warns by itself.
 const ALWAYS_APPLIED: &[(&str, &str)] = &[

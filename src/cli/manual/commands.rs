@@ -7,8 +7,10 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, FromArgMatches as _};
 
 use super::{Mistake, Snippet, assert_caught, assert_manual_passes};
+use crate::cli::Cli;
 use crate::cli::check::mapping;
-use crate::cli::{Cli, help, node};
+use crate::cli::info::help;
+use crate::cli::store::node;
 
 static PARSER: LazyLock<Command> = LazyLock::new(help::command);
 

@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 use itertools::Itertools as _;
 
 use super::{code, prose, sentence, table};
-use crate::cli::help;
+use crate::cli::info::help;
 
 /// Number of commands from which a flag counts as common.
 const COMMON_MIN: usize = 4;

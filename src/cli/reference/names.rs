@@ -8,7 +8,7 @@ use tribunal_workload::{MORE_WORKLOADS, Workload, maelstrom};
 use tribunal_world_process::system::template::PLACEHOLDERS;
 
 use super::{code, sentence, table};
-use crate::cli::list;
+use crate::cli::info::list;
 
 pub(super) fn faults() -> String {
     let all = catalogue();

@@ -5,9 +5,9 @@ use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
 use tribunal_runner::outcome::ExitPolicy;
 
-use super::announced;
+use super::announce_and_run;
+use crate::cli::console::{results, terminal};
 use crate::cli::exit::Exit;
-use crate::cli::{results, terminal};
 
 /// Runs the tests. The exit code is that of the worst run.
 pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open: bool) -> Exit {
@@ -16,7 +16,7 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     }
     let mut table = TableWithPhantoms::default();
     let totals = in_turn(&levels.tests, StopRule::Never, |&test, _| {
-        let (report, dir) = announced(test.clone(), policy, None)?;
+        let (report, dir) = announce_and_run(test.clone(), policy, None)?;
         status!(
             "{}  {}",
             terminal::verdict(report.verdict.outcome),
@@ -33,7 +33,7 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);
     } else {
         detail!("\n{}\n", table.text());
-        terminal::closing(&format!(
+        terminal::print_closing(&format!(
             "report: {}\n{}  {totals}",
             page.display(),
             terminal::verdict(totals.outcome())

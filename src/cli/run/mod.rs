@@ -9,14 +9,16 @@ use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
+use super::console::{progress, results, terminal};
 use super::exit::{Exit, usage};
-use super::{ignored, interrupt, print_error, progress, results, terminal};
+use super::process::interrupt;
+use super::{ignored, print_error};
 
 mod isolation;
 
 pub(super) use tribunal_runner::settings::draw_seed;
 
-pub(super) use super::interrupt::interrupted;
+pub(super) use super::process::interrupt::interrupted;
 
 /// Headings of the groups of flags in the help.
 const VERDICT: &str = "Verdict";
@@ -67,6 +69,7 @@ pub fn run(args: RunCommand) -> Exit {
         fail_on: args.fail_on.iter().copied().collect(),
         expect_fail: args.expect_fail,
     };
+
     if let Some(levels) = settings.isolation_tests(&Registry::default()).map_err(usage)? {
         if args.repeat > 1 {
             return Err(usage(anyhow::anyhow!(
@@ -76,11 +79,14 @@ pub fn run(args: RunCommand) -> Exit {
         ignored::warn(&args.settings.ignored_by(&levels.tests[0]));
         return isolation::run(&levels, &policy, args.json, args.open);
     }
-    let mut to_open = args.open;
+
+    let mut should_open = args.open;
     let totals = in_turn(1..=args.repeat, StopRule::Never, |&round, totals| {
         if round > 1 {
             status!("{totals}; starting run {round} of {}", args.repeat);
         }
+
+        // Each round resolves the settings again, so it draws a new seed unless they fix one.
         let test = settings.test(&Registry::default()).map_err(usage)?;
         if round == 1 {
             // The settings from a run directory include defaults, so only those of this command line count.
@@ -93,12 +99,13 @@ pub fn run(args: RunCommand) -> Exit {
         if args.trace.is_some() && !test.has_virtual_time() {
             return Err(usage(anyhow::anyhow!("--trace requires --world simulation")));
         }
-        match announced(test, &policy, args.trace.as_deref()) {
+
+        match announce_and_run(test, &policy, args.trace.as_deref()) {
             Ok((report, dir)) => {
                 let outcome = report.verdict.outcome;
-                if to_open && (outcome == RunOutcome::Violation || round == args.repeat) {
+                if should_open && (outcome == RunOutcome::Violation || round == args.repeat) {
                     results::open(&dir.join("report.html"));
-                    to_open = false;
+                    should_open = false;
                 }
                 results::print(&report, &dir, args.json);
                 Ok(outcome)
@@ -114,14 +121,14 @@ pub fn run(args: RunCommand) -> Exit {
     let verdict = format!("{}  {totals}", terminal::verdict(outcome));
     match (args.repeat > 1, args.json) {
         (false, _) => {}
-        (true, false) => terminal::closing(&verdict),
+        (true, false) => terminal::print_closing(&verdict),
         (true, true) => status!("{verdict}"),
     }
     Ok(policy.code(outcome))
 }
 
 /// Like [`with_progress`], but first prints the seed, so that even a run that hangs can be repeated.
-pub fn announced(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
+pub fn announce_and_run(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
     status!("seed {}", test.seed());
     with_progress(test, policy, trace)
 }
@@ -133,18 +140,19 @@ pub fn with_progress(
     trace: Option<&Path>,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let test = test.into();
-    let shown = progress::ProgressDisplay::new(test.time_limit());
+    let display = progress::ProgressDisplay::new(test.time_limit());
     let result = match test.has_virtual_time() {
         true => interrupt::flag().and_then(|interrupted| {
-            let (report, dir, ended) = simulated::run_test(&test, policy, &shown, &interrupted, trace.is_some())?;
+            let (report, dir, ended) = simulated::run_test(&test, policy, &display, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
                 tribunal_history::output::write(path, &[], bytes).map_err(RunError::write(path))?;
             }
             Ok((report, dir))
         }),
-        false => interrupt::block_on(test.run_processes(policy, &shown, Box::pin(interrupted()))),
+        false => interrupt::block_on(test.run_processes(policy, &display, Box::pin(interrupted()))),
     };
-    shown.finish();
+
+    display.finish();
     result.inspect(|(_, dir)| results::add_to_index(dir))
 }
 

@@ -16,11 +16,13 @@ use tribunal_runner::{Registry, run_dir};
 use tribunal_store::defect::{Defect, TimingDefect};
 pub use worker::{WorkerArgs, run as run_worker};
 
+use super::console::progress::ManyRuns;
+use super::console::{output, results, terminal};
 use super::exit::{Exit, usage_unless_unwritable};
-use super::progress::ManyRuns;
+use super::process::interrupt;
 use super::run::draw_seed;
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
-use super::{ignored, interrupt, output, results, say_if_slow, terminal};
+use super::{ignored, say_if_slow};
 
 /// Flags of `tribunal simulate`.
 #[derive(Clone, Debug, Args)]
@@ -151,7 +153,7 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     if args.json {
         output::record(&summary);
     } else {
-        terminal::closing(&summary::text(
+        terminal::print_closing(&summary::text(
             &summary,
             began.elapsed(),
             &sweep.flags,

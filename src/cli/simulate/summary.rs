@@ -12,7 +12,7 @@ use tribunal_runner::sweep::{SLOW_LINKS_HEADLINE, ineffective_faults};
 use tribunal_runner::verdict::grouped;
 
 use super::OLD_COPIES;
-use crate::cli::terminal;
+use crate::cli::console::terminal;
 
 /// Number of seeds that the last line lists.
 const LISTED_MAX: usize = 20;
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_the_next_step_and_doubts_are_named() {
+    fn summary_shows_report_next_step_and_caveats() {
         let mut summary = SweepSummary {
             outcome: RunOutcome::Violation,
             exit_code: 1,

@@ -11,7 +11,7 @@ use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::{run_seed, run_seed_with_old_copies, run_seed_with_slow_links};
 
 use crate::cli::exit::{Exit, usage};
-use crate::cli::interrupt;
+use crate::cli::process::interrupt;
 
 /// In a sweep with default settings, one seed in this many also tests slow links.
 const SLOW_LINKS_PERIOD: u64 = 8;

@@ -53,7 +53,7 @@ fn config(system: System, nodes: u16, directory: &Path) -> ClusterConfig {
 }
 
 /// Writes a program that answers like etcd when asked for its version, and otherwise runs `script`.
-fn impostor(directory: &Path, script: &str) -> System {
+fn fake_etcd(directory: &Path, script: &str) -> System {
     let file = directory.join("etcd");
     let text = format!("#!/bin/sh\n[ \"$1\" = --version ] && echo etcd Version: 0 && exit\n{script}\n");
     // A child writes it: one that another test spawns would inherit our descriptor, and keep the file busy.
@@ -73,7 +73,7 @@ fn first_pid(recorder: &Lines, node: &str) -> i32 {
 }
 
 /// Repeats a question until it is answered: a busy node may let one time out.
-async fn answered<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+async fn retry_until_response<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let repeated = async {
         loop {
             if let Some(answer) = ask().await {
@@ -86,9 +86,9 @@ async fn answered<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_at_the_start_is_an_error_with_its_last_words() {
+async fn startup_crash_error_includes_last_log_lines() {
     let directory = tempfile::tempdir().expect("a directory");
-    let system = impostor(directory.path(), "echo the disk is on fire >&2; exit 3");
+    let system = fake_etcd(directory.path(), "echo the disk is on fire >&2; exit 3");
     let error = Cluster::start(config(system, 3, directory.path()), Arc::new(NoRecorder))
         .await
         .expect_err("it died");
@@ -101,7 +101,7 @@ async fn a_node_that_dies_at_the_start_is_an_error_with_its_last_words() {
 }
 
 #[tokio::test]
-async fn a_node_that_ends_before_it_says_anything_leaves_a_file_of_evidence() {
+async fn node_that_exits_without_output_leaves_evidence_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let system = System::Builtin(Builtin {
         executable: "/bin/false".into(),
@@ -118,10 +118,10 @@ async fn a_node_that_ends_before_it_says_anything_leaves_a_file_of_evidence() {
 }
 
 #[tokio::test]
-async fn a_node_that_never_answers_is_an_error_after_the_timeout_and_is_gone() {
+async fn unresponsive_node_times_out_and_is_killed() {
     let directory = tempfile::tempdir().expect("a directory");
     let recorder = Arc::new(Lines::default());
-    let mut config = config(impostor(directory.path(), "exec sleep 1000"), 2, directory.path());
+    let mut config = config(fake_etcd(directory.path(), "exec sleep 1000"), 2, directory.path());
     config.start_timeout = Duration::from_millis(200);
     let error = Cluster::start(config, recorder.clone())
         .await
@@ -137,7 +137,7 @@ async fn a_node_that_never_answers_is_an_error_after_the_timeout_and_is_gone() {
 #[tokio::test]
 async fn a_run_directory_that_cannot_be_made_is_an_error_with_its_path() {
     let directory = tempfile::tempdir().expect("a directory");
-    let system = impostor(directory.path(), "exit 3");
+    let system = fake_etcd(directory.path(), "exit 3");
     let file = directory.path().join("file");
     fs::write(&file, "").expect("written");
     let error = Cluster::start(config(system, 1, &file), Arc::new(NoRecorder))
@@ -150,9 +150,9 @@ async fn a_run_directory_that_cannot_be_made_is_an_error_with_its_path() {
 }
 
 #[tokio::test]
-async fn a_cluster_has_nodes() {
+async fn rejects_empty_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
-    let system = impostor(directory.path(), "exit 3");
+    let system = fake_etcd(directory.path(), "exit 3");
     let error = Cluster::start(config(system, 0, directory.path()), Arc::new(NoRecorder))
         .await
         .expect_err("none");
@@ -190,11 +190,11 @@ impl Running {
     }
 
     async fn leader(&mut self) -> NodeId {
-        answered("somebody leads", async || self.target.leader().await).await
+        retry_until_response("somebody leads", async || self.target.leader().await).await
     }
 
     async fn term(&self, node: NodeId) -> Term {
-        answered("it answers", async || Some(self.target.status(node).await.ok()?.term)).await
+        retry_until_response("it answers", async || Some(self.target.status(node).await.ok()?.term)).await
     }
 
     async fn start_and_prove(&mut self, fault: &Fault, nodes: &[NodeId]) -> String {
@@ -250,7 +250,7 @@ fn isolate(nodes: &[NodeId], direction: Direction) -> Fault {
 }
 
 /// Returns the faults of processes, except for these groups, those that need disks of their own, and upgrades.
-fn possible(without: &[&str]) -> BTreeSet<FaultKind> {
+fn supported_faults(without: &[&str]) -> BTreeSet<FaultKind> {
     let of_disks = [
         FaultKind::SlowSync,
         FaultKind::SyncError,
@@ -269,11 +269,11 @@ fn possible(without: &[&str]) -> BTreeSet<FaultKind> {
 async fn an_isolated_leader_is_replaced_and_comes_back() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
-    let possible = possible(&["membership"]);
+    let possible = supported_faults(&["membership"]);
     assert_eq!(run.target.abilities(), possible);
     assert_eq!(run.recorder.count("Ready"), 3);
 
-    let (old, old_term, recorded) = answered("the leader is recorded", async || {
+    let (old, old_term, recorded) = retry_until_response("the leader is recorded", async || {
         let leader = run.leader().await;
         let term = run.term(leader).await;
         let recorded = run.recorder.count(&format!("{leader} leads {term}"));
@@ -318,7 +318,7 @@ async fn an_isolated_leader_is_replaced_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_isolation_in_one_direction_is_felt_in_that_direction_only() {
+async fn one_way_isolation_blocks_only_that_direction() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
     for direction in [Direction::Inbound, Direction::Outbound] {
@@ -341,7 +341,7 @@ async fn an_isolation_in_one_direction_is_felt_in_that_direction_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_can_be_killed_at_one_instant_and_live_again() {
+async fn all_nodes_restart_after_simultaneous_kill() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
     let nodes = run.target.nodes();
@@ -365,7 +365,7 @@ async fn all_nodes_can_be_killed_at_one_instant_and_live_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_node_is_stopped_in_all_its_threads_and_goes_on() {
+async fn pause_stops_all_threads_until_resume() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
     let leader = run.leader().await;
@@ -436,7 +436,7 @@ async fn nodes_without_links_cannot_be_isolated() {
     config.bypass_links = true;
     let cluster = Cluster::start(config, Arc::new(NoRecorder)).await.expect("etcd starts");
     let mut target = cluster.target();
-    let possible = possible(&["membership", "partition", "link"]);
+    let possible = supported_faults(&["membership", "partition", "link"]);
     assert_eq!(target.abilities(), possible);
     let nodes = [NodeId(1)];
     assert!(target.start(&isolate(&nodes, Direction::Both), &nodes).await.is_err());

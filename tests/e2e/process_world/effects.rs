@@ -215,7 +215,7 @@ async fn a_node_with_a_bad_disk_accepts_no_put_until_the_fault_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_cut_or_older_log_accepts_no_put_until_it_has_its_own_again() {
+async fn node_with_truncated_or_old_log_accepts_no_put_until_restored() {
     let mut run = start().await;
     let part = FolderPart::Log;
     for effect in [FolderEffect::Cut { part, percent: 0 }, FolderEffect::Restored { part }] {
@@ -225,7 +225,7 @@ async fn a_node_with_a_cut_or_older_log_accepts_no_put_until_it_has_its_own_agai
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_of_responses_lets_a_put_through_and_a_cut_of_requests_delays_it() {
+async fn blocking_responses_applies_put_and_blocking_requests_delays_it() {
     let mut run = start().await;
     for (key, direction) in [("a", Direction::Outbound), ("b", Direction::Inbound)] {
         let mut client = ProcessWorld::new(ToolEnv::new(0), &run.cluster).honest_client(0, N1);

@@ -96,7 +96,7 @@ fn state(pid: u32) -> char {
 
 /// A rolling restart gives each node a new process. A slow process stops and continues until the fault is undone.
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_are_restarted_in_turn_and_slowed_until_it_is_undone() {
+async fn rolling_restart_and_slowdown_take_effect_and_end() {
     let mut run = start(None).await;
     let all = [N1, NodeId(2), NodeId(3)];
     assert_eq!(run.target.restarted(), None);
@@ -154,7 +154,7 @@ async fn a_node_runs_another_version_for_a_while() {
 
 /// Synced data of the store survives a kill of all nodes, even if each has a disk of its own that may fail.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_forgets_on_a_disk_that_forgets_keeps_what_it_synced() {
+async fn synced_writes_survive_on_a_disk_that_forgets() {
     if let Err(reason) = try_own_disks(&tribunal()) {
         crate::support::skip(reason);
         return;
@@ -188,7 +188,7 @@ async fn a_store_that_forgets_on_a_disk_that_forgets_keeps_what_it_synced() {
 
 /// However a node reacts to a damaged log, all nodes serve again after the fault is undone.
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_files_of_a_node_are_refused_or_served_and_mended() {
+async fn corrupt_node_files_are_rejected_or_served_and_repaired() {
     let mut run = start(None).await;
     let rot = Fault::Disk {
         select: select(&[N1]),

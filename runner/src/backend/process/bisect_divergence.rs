@@ -139,9 +139,9 @@ impl DivergenceSearch<'_> {
             let node = *node;
             partial_transactions(call).into_iter().map(move |call| (node, call))
         };
-        let request = match self.first_of(candidates.iter().cloned()).await? {
-            Some(whole) => self.first_of(parts(&whole)).await?.or(Some(whole)),
-            None => self.first_of(candidates.iter().flat_map(parts)).await?,
+        let request = match self.first_diverging_request(candidates.iter().cloned()).await? {
+            Some(whole) => self.first_diverging_request(parts(&whole)).await?.or(Some(whole)),
+            None => self.first_diverging_request(candidates.iter().flat_map(parts)).await?,
         };
         let Some(request) = request else {
             return Ok(None);
@@ -156,7 +156,7 @@ impl DivergenceSearch<'_> {
     }
 
     /// Returns the first of these requests after which the members of a fresh cluster differ.
-    async fn first_of(
+    async fn first_diverging_request(
         &mut self,
         requests: impl Iterator<Item = NodeRequest>,
     ) -> Result<Option<NodeRequest>, WorldError> {
@@ -265,13 +265,13 @@ impl FreshCluster {
             cluster,
             seq: 0,
         };
-        fresh.compact_a_past().await;
+        fresh.compact_early_revisions().await;
         Ok(fresh)
     }
 
     /// Compacts the first revisions, so that some cannot be read, as during the run: a new store has only revision 1,
     /// which can be read. If that fails, the requests are sent all the same.
-    async fn compact_a_past(&mut self) {
+    async fn compact_early_revisions(&mut self) {
         let Some(node) = self.clients.keys().next().copied() else {
             return;
         };
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_operations_come_first_and_nested_ones_too() {
+    fn candidates_are_ordered_by_size_and_include_nested_operations() {
         let nested = pb::TxnRequest {
             failure: vec![op(put("c"))],
             ..pb::TxnRequest::default()

@@ -31,11 +31,12 @@ use crate::execution::{ActiveRun, Stage};
 use crate::support::nanos;
 use crate::support::threads::blocking;
 
-/// Does everything between the start and the end of the cluster.
+/// Starts the cluster, runs the phases and shuts it down. A failure to start or stop is recorded as a harness error.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {
     let spec = run.spec;
     let dir = run.dir.path();
     let mut seen = Observations::default();
+
     run.progress.stage(Stage::Start);
     let config = ClusterConfig {
         heartbeat: spec.cluster.heartbeat,
@@ -54,9 +55,10 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         .client(built_in)
         .workload(spec.clients.workload.name())
         .etcd_flags(spec.config.etcd_flag.clone());
+
     let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);
     let start = with_notices(start, |line| run.progress.notice(line));
-    let cluster = match unless_stopped(run.stop, watched(run, None, start)).await {
+    let cluster = match unless_stopped(run.stop, monitor_cluster(run, None, start)).await {
         Some(Ok(cluster)) => cluster,
         Some(Err(error)) => {
             let overload = run
@@ -73,10 +75,11 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     };
     seen.started = true;
     run.announce_setup();
+
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     let measured = Measurements {
-        followers: watched(run, Some(&cluster), phases).await,
+        followers: monitor_cluster(run, Some(&cluster), phases).await,
         nodes_without_files: cluster.nodes_without_files(),
         files_outside_data: if spec.cluster.has_volatile_disks {
             cluster.files_outside_data()
@@ -85,26 +88,31 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         },
         ..Measurements::default()
     };
+
     seen.troubles = cluster.troubles().all();
     seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
     seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
+
     if spec.config.skips_shutdown {
         drop(cluster);
     } else if let Err(error) = cluster.shutdown().await {
         let error = format!("the cluster did not shut down cleanly: {error}");
         seen.harness_errors.push(error);
     }
+
+    // The nodes have stopped, so their evidence files no longer change.
     seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
     seen.snapshots = shortens_logs(system, spec).then(|| Snapshots::count(dir));
     (seen, measured)
 }
 
 /// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
-async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl Future<Output = T>) -> T {
+async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl Future<Output = T>) -> T {
     let sample = || {
         let waits = cluster.map_or_else(CpuWaits::new, Cluster::cpu_waits);
         run.load.sample(nanos(run.recorder.elapsed()), waits);
     };
+
     let mut has_announced_crash = false;
     let mut future = std::pin::pin!(future);
     loop {
@@ -113,6 +121,7 @@ async fn watched<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl 
             sample();
             return output;
         }
+
         if cluster.and_then(Cluster::exit_caused_by_disk).is_some() {
             run.stop.store(true, Ordering::SeqCst);
         }
@@ -134,14 +143,18 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
         triggers: None,
         load: Arc::new(LoadControl::new(run.spec, run.recorder)),
     };
+
     let target = world.target();
     let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::handle);
+
     let followers = match prepare_workload(run.spec).await {
         Ok(()) => {
             let mut phases = Phases::of(run, &world);
             phases.load = Some(Arc::clone(&world.load));
             phases.cluster = Some(cluster);
+
+            // The tour never completes, so the phases alone decide when the run ends.
             let tour = async {
                 if let Some(triggers) = &triggers {
                     triggers.run_tour(run, cluster, &world.load).await;
@@ -159,6 +172,7 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
             None
         }
     };
+
     if let Some(Err(error)) = triggers.map(|triggers| triggers.finish(run.dir.path())) {
         seen.harness_errors.push(error.to_string());
     }
@@ -174,10 +188,12 @@ pub(crate) fn shortens_logs(system: &System, spec: &RunSpec) -> bool {
 /// Lets the workload prepare the run, on a thread on which it may block.
 async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
     let workload = Arc::clone(&spec.clients.workload);
+
     // Adaptive timing holds a kill, a pause and an isolation, and waits for a recovery.
     let failover = spec.nemesis.adaptive_timing.and_then(|bounds| bounds.failover);
     let time = spec.time_limit + failover.unwrap_or_default() * 4;
     let demand = Demand::new(spec.seed, spec.clients.count, spec.clients.rate, time);
+
     let prepared = blocking(move || workload.prepare(&demand)).await?;
     prepared.map_err(|error| anyhow!(error))
 }
@@ -188,10 +204,12 @@ pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observati
     let agreement = seen.agreement.as_ref()?;
     let isolates_divergence =
         run.spec.clients.workload.profile().isolates_divergence && !run.spec.config.skips_narrowing;
+
     // The checks read the history next, and report it if that fails.
     if agreement.difference.is_none() || !isolates_divergence || run.recorder.flush().is_err() {
         return None;
     }
+
     run.progress.stage(Stage::Narrow);
     let events = jsonl::read(&dir.join("history.jsonl")).ok()?;
     let progress = |request, of| run.progress.narrowed(run.recorder.elapsed(), request, of);

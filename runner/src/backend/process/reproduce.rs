@@ -84,14 +84,14 @@ pub fn members_differ<'a>(
         markdown(name),
         markdown(sentence),
         start(program),
-        fenced("bash", &past()),
+        fenced("bash", &setup_commands()),
         fenced("bash", &command(call, &endpoint(*node))),
         fenced("bash", &see),
     )
 }
 
 /// Returns the commands for the writes and the compaction that precede the request.
-fn past() -> String {
+fn setup_commands() -> String {
     let puts = PAST.map(|value| format!("etcdctl put {PAST_KEY} {value}\n"));
     format!("{}etcdctl compact {PAST_REVISION}\n", puts.concat())
 }
@@ -138,7 +138,10 @@ kill ${pids[@]}; wait
 fn command(call: &Call, endpoint: &str) -> String {
     let words = |request| {
         let word = |bytes: &[u8]| shell_word(&String::from_utf8_lossy(bytes));
-        format!("etcdctl {endpoint} {}", part(&request, &word).unwrap_or_default())
+        format!(
+            "etcdctl {endpoint} {}",
+            etcdctl_arguments(&request, &word).unwrap_or_default()
+        )
     };
     match call {
         Call::Txn(txn) => {
@@ -149,7 +152,11 @@ fn command(call: &Call, endpoint: &str) -> String {
             for branch in [&txn.success, &txn.failure] {
                 text.push('\n');
                 for operation in branch {
-                    if let Some(line) = operation.request.as_ref().and_then(|request| part(request, &txn_word)) {
+                    if let Some(line) = operation
+                        .request
+                        .as_ref()
+                        .and_then(|request| etcdctl_arguments(request, &txn_argument))
+                    {
                         text += &format!("{line}\n");
                     }
                 }
@@ -180,7 +187,7 @@ fn go_string(bytes: &[u8]) -> String {
 }
 
 /// Returns a word of a line that `etcdctl txn` reads, quoted if necessary.
-fn txn_word(bytes: &[u8]) -> String {
+fn txn_argument(bytes: &[u8]) -> String {
     if !bytes.is_empty() && bytes.iter().all(u8::is_ascii_alphanumeric) {
         String::from_utf8_lossy(bytes).into_owned()
     } else {
@@ -190,7 +197,7 @@ fn txn_word(bytes: &[u8]) -> String {
 
 /// Returns an operation, alone or in a transaction, as arguments of etcdctl, with keys and values written by `word`;
 /// none for nested transactions, which etcdctl does not support.
-fn part(request: &Request, word: &dyn Fn(&[u8]) -> String) -> Option<String> {
+fn etcdctl_arguments(request: &Request, word: &dyn Fn(&[u8]) -> String) -> Option<String> {
     let end = |bytes: &[u8]| match bytes {
         [] => String::new(),
         [0] => " --from-key".to_owned(),
@@ -245,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_is_written_as_etcdctl_reads_it() {
+    fn formats_transaction_for_etcdctl() {
         let op = |request| pb::RequestOp { request: Some(request) };
         let txn = Call::Txn(pb::TxnRequest {
             success: vec![

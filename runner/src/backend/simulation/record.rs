@@ -119,7 +119,7 @@ fn simulation_of(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
         );
     }
     let defects: Defects = record.defects.iter().map(|name| name.parse::<Defect>()).try_collect()?;
-    for (name, value, possible) in numbers(record) {
+    for (name, value, possible) in bounded_fields(record) {
         if !possible.contains(&value) {
             let (first, last) = possible.into_inner();
             bail!("its {name} is {value}, but must be between {first} and {last}");
@@ -137,7 +137,7 @@ fn simulation_of(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
 /// The numbers in a record that decide the length and size of a run, with their valid ranges: what the command line
 /// allows, and for the environment far more than a seed draws. Other numbers could make runs that never end or never
 /// start.
-fn numbers(record: &SimulatedPlan) -> [(&'static str, u64, RangeInclusive<u64>); 16] {
+fn bounded_fields(record: &SimulatedPlan) -> [(&'static str, u64, RangeInclusive<u64>); 16] {
     const MONTH_MS: u64 = 30 * 24 * 3_600_000;
     const MINUTE_US: u64 = 60_000_000;
     let world = &record.weather;

@@ -73,7 +73,7 @@ pub fn run_test(
     interrupted: &AtomicBool,
     keep_trace: bool,
 ) -> Result<(Report, PathBuf, SimulationResult), RunError> {
-    let (dir, schedule, digests) = files::begin(test)?;
+    let (dir, schedule, digests) = files::create_run_dir(test)?;
     let mut simulation = simulation(test, keep_trace);
     let recorder = Recorder::create(dir.path(), Box::new(clock(&simulation)), test.spec.total_clients())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
@@ -94,7 +94,7 @@ pub fn run_test(
         measured: &Measurements::default(),
         load: &MachineLoad::default(),
     };
-    let report = files::end(test, &dir, &recorder, finished, policy, progress)?;
+    let report = files::check_and_report(test, &dir, &recorder, finished, policy, progress)?;
     Ok((report, dir.path().to_owned(), ended))
 }
 

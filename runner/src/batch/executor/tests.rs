@@ -31,7 +31,7 @@ impl TestSource for Numbered {
         Ok(self.tests.next())
     }
 
-    fn finish(&mut self, ended: Ended<usize, Self::Output>) -> Result<Option<RunOutcome>, Self::Error> {
+    fn finish(&mut self, ended: FinishedTest<usize, Self::Output>) -> Result<Option<RunOutcome>, Self::Error> {
         if self.unwritable == Some(ended.test) {
             return Err("disk full");
         }
@@ -69,7 +69,7 @@ fn until_aborted(abort: &AtomicBool) -> anyhow::Result<Option<RunOutcome>> {
 }
 
 #[test]
-fn jobs_run_side_by_side_and_every_test_runs_once() {
+fn parallel_jobs_run_each_test_once() {
     let together = Barrier::new(3);
     let mut source = numbered(9, 3);
     let totals = batch(StopRule::Never).run(&mut source, |_, _| {
@@ -163,7 +163,7 @@ fn panic_is_the_harness_error_of_one_test() {
 }
 
 #[test]
-fn tests_in_turn_end_at_an_interruption() {
+fn interruption_stops_sequential_tests() {
     let totals = in_turn([Pass, Interrupted, Pass], StopRule::Never, |outcome, _| {
         Ok::<_, ()>(*outcome)
     });

@@ -92,7 +92,7 @@ fn reported(summary: &CampaignSummary) -> Vec<(&str, FailureStatus, u64)> {
 }
 
 #[test]
-fn failures_are_new_known_or_gone() {
+fn classifies_failures_as_new_known_or_gone() {
     use FailureStatus::{Gone, Known, New};
     let plan = plan(&[]);
     let first = summary(
@@ -117,7 +117,7 @@ fn failures_are_new_known_or_gone() {
 }
 
 #[test]
-fn symptoms_of_one_failure_are_one_failure_and_known_by_any_of_them() {
+fn groups_symptoms_into_one_failure_that_matches_any_of_them() {
     use FailureStatus::{Follows, Known, New};
     let plan = plan(&[]);
     let with = |seed, ids: &[&str]| {
@@ -201,7 +201,7 @@ fn a_symptom_is_not_a_new_failure() {
 }
 
 #[test]
-fn an_accepted_failure_counts_again_after_its_date() {
+fn accepted_failure_expires_after_its_date() {
     let runs = [run(1, &["linearizable/stale-read/x"], Outcome::Pass)];
     let until = |day| summary(&plan(&[("linearizable/stale-read", day)]), &runs, None);
     let accepted = until("2026-12-21");

@@ -103,7 +103,7 @@ fn a_power_failure_counts_only_after_an_acknowledged_write() {
 }
 
 #[test]
-fn a_named_fault_must_take_effect_and_a_dropped_default_is_named() {
+fn requested_fault_must_take_effect_and_dropped_default_is_reported() {
     let run = |flags: &str| {
         let machine = |capabilities: &mut Capabilities| {
             capabilities.system.leadership = Leadership::Unknown;
@@ -151,7 +151,7 @@ fn a_leader_that_was_never_seen_is_not_reported_as_unchanged() {
 }
 
 #[test]
-fn the_values_of_the_flag_are_the_ids_of_the_properties() {
+fn allow_untested_values_match_property_ids() {
     for gap in Gap::value_variants() {
         assert_eq!(Gap::from_str(gap.id(), false), Ok(*gap));
     }

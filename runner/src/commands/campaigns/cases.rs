@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
-use crate::batch::plan::{CASES_MAX, plain};
+use crate::batch::plan::{CASES_MAX, sanitize_name};
 pub use crate::batch::plan::{Planned, contains, fixed_seed, runs};
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
@@ -34,22 +34,22 @@ impl Combination<'_> {
     }
 
     /// Returns a name that contains no seed: system, workload, and the settings for which the file has a list.
-    fn name(&self) -> String {
+    fn case_name(&self) -> String {
         let mut parts: Vec<String> = self.block.name.iter().cloned().collect();
         let system = self.value("system").unwrap_or("builtin");
         parts.push(match system.strip_prefix("etcd:") {
             // As people write it: the dots of a version do not separate parts of the name.
             Some(version) if is_version(version) => format!("etcd-{version}"),
-            Some(binary) => plain(binary),
-            None => plain(system),
+            Some(binary) => sanitize_name(binary),
+            None => sanitize_name(system),
         });
-        parts.push(plain(self.value("workload").unwrap_or("register")));
+        parts.push(sanitize_name(self.value("workload").unwrap_or("register")));
         if self.value("world") == Some("simulation") {
             parts.push("simulation".to_owned());
         }
         for (setting, value) in &self.chosen {
             if setting.is_list && !["system", "workload", "world"].contains(&setting.flag.as_str()) {
-                parts.push(format!("{}-{}", setting.flag, plain(&setting.values[*value].0)));
+                parts.push(format!("{}-{}", setting.flag, sanitize_name(&setting.values[*value].0)));
             }
         }
         parts.join(".")
@@ -104,7 +104,7 @@ pub fn cases(file: &CampaignFile, combinations: &[Combination<'_>]) -> Result<Ve
     let mut names = BTreeMap::new();
     let mut cases = Vec::with_capacity(combinations.len());
     for combination in combinations {
-        let name = combination.name();
+        let name = combination.case_name();
         if names.insert(name.clone(), combination).is_some() {
             let message =
                 format!("another table already has runs named {name}; give this table a name, such as name = \"more\"");
@@ -146,7 +146,7 @@ mod tests {
                        [[runs]]\nworld = \"simulation\"\nseeds = 2\n";
 
     #[test]
-    fn names_say_what_varies_and_never_a_seed() {
+    fn case_names_include_varied_settings_but_no_seed() {
         let plan = plan(TWO, 1, Shard::WHOLE).expect("a plan");
         let names: Vec<&str> = plan.cases.iter().map(|case| case.name.as_str()).collect();
         let expected = [
@@ -161,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_named_as_people_write_it() {
+    fn case_name_keeps_version_readable() {
         let plan = plan("[[runs]]\nsystem = [\"etcd\", \"etcd:3.7.4\"]\n", 1, Shard::WHOLE).expect("a plan");
         let names: Vec<&str> = plan.cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names, ["etcd.register", "etcd-3.7.4.register"]);
     }
 
     #[test]
-    fn shards_share_the_runs_and_blocks_have_none_in_common() {
+    fn shards_partition_runs_and_blocks_are_disjoint() {
         let whole: Vec<Planned> = runs(&plan(TWO, 1, Shard::WHOLE).expect("a plan")).collect();
         assert_eq!(whole.len(), 4 * 3 + 2);
         assert_eq!(whole[..6], [(0, 1), (1, 1), (2, 1), (3, 1), (4, 1), (0, 2)]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_distinguished_or_counted_is_refused() {
+    fn rejects_indistinguishable_cases_and_excessive_counts() {
         let twice = plan("[[runs]]\nrate = 1\n[[runs]]\nrate = 2", 1, Shard::WHOLE);
         let error = twice.expect_err("two of one name").to_string();
         assert!(

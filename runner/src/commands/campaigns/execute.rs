@@ -22,7 +22,7 @@ use crate::backend::Test;
 use crate::backend::fingerprint::fingerprint;
 use crate::backend::simulation::run as simulated;
 use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
-use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::config::resolve::Selection;
 use crate::config::resolve::ignored::IgnoredSetting;
 use crate::config::{Registry, RunConfig};
@@ -184,7 +184,7 @@ impl TestSource for CampaignSource<'_> {
         Ok(None)
     }
 
-    fn finish(&mut self, ended: Ended<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, FolderError> {
+    fn finish(&mut self, ended: FinishedTest<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, FolderError> {
         let ((index, seed), _) = ended.test;
         let case = &self.campaign.cases[index];
         if case.is_simulated {
@@ -222,7 +222,7 @@ fn execute(config: &RunConfig, simulated_dirs: &AtomicUsize, abort: &Arc<AtomicB
         true => simulate(&test, simulated_dirs, abort)?,
         false => test.run_until(abort).map(|(report, dir)| (report, Some(dir)))?,
     };
-    let dir = dir.and_then(|dir| keep(&test, report.verdict.outcome, dir));
+    let dir = dir.and_then(|dir| retain_or_remove_run_dir(&test, report.verdict.outcome, dir));
     Ok(run_record(&test, report, dir))
 }
 
@@ -248,7 +248,7 @@ fn simulate(test: &Test, dirs: &AtomicUsize, interrupted: &AtomicBool) -> anyhow
 
 /// Removes the directory of a run that passed without `keep-data`. Returns that of any other, relative to the
 /// campaign's directory.
-fn keep(test: &Test, outcome: RunOutcome, dir: PathBuf) -> Option<String> {
+fn retain_or_remove_run_dir(test: &Test, outcome: RunOutcome, dir: PathBuf) -> Option<String> {
     let keeps_data = test.spec.config.keep_data && !test.spec.config.crash_test;
     if outcome == RunOutcome::Interrupted || outcome == RunOutcome::Pass && !keeps_data {
         // A directory that cannot be removed only takes space.

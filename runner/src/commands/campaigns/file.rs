@@ -18,7 +18,7 @@ use tribunal_world_process::system::file::Spanned as Located;
 use super::document::{Document, RunsTable};
 use super::resolve::flags;
 pub use crate::batch::plan::RUNS_MAX;
-use crate::batch::plan::plain;
+use crate::batch::plan::sanitize_name;
 use crate::config::accepted::{accepted, not_empty, unquoted};
 use crate::config::settings::values::positive_duration;
 
@@ -95,7 +95,7 @@ impl Source {
     pub fn error(&self, at: &Range<usize>, message: impl fmt::Display) -> FileError {
         let before = self.text.get(..at.start).unwrap_or(&self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        FileError::Wrong {
+        FileError::SpannedError {
             path: self.path.clone(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
@@ -117,7 +117,7 @@ pub enum FileError {
     },
     /// The file contains a mistake.
     #[error("{path}:{line}:{column}: {message}", path = path.display())]
-    Wrong {
+    SpannedError {
         /// The file.
         path: PathBuf,
         /// Line, counted from 1.
@@ -130,7 +130,7 @@ pub enum FileError {
 }
 
 /// The position and the description of a mistake.
-type Wrong = (Range<usize>, String);
+type SpannedError = (Range<usize>, String);
 
 impl CampaignFile {
     /// Reads the file at `path`.
@@ -150,7 +150,8 @@ impl CampaignFile {
             path: path.to_owned(),
             text: text.trim_start_matches('\u{feff}').to_owned(),
         };
-        let wrong = |error: toml::de::Error| source.error(&error.span().unwrap_or(0..0), explained(error.message()));
+        let wrong =
+            |error: toml::de::Error| source.error(&error.span().unwrap_or(0..0), reword_toml_error(error.message()));
         let document: Document = toml::from_str(&source.text).map_err(wrong)?;
         // The flags are read from the plain table, which has the position of each value in a list.
         let table = DeTable::parse(&source.text).map_err(wrong)?;
@@ -170,17 +171,19 @@ impl CampaignFile {
         }
     }
 
-    fn check(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, Wrong> {
+    fn check(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, SpannedError> {
         let stem = source.path.file_stem().unwrap_or_default().to_string_lossy();
-        let seeds = count(document.seeds, RUNS_MAX)?.unwrap_or(1);
+        let seeds = validate_count(document.seeds, RUNS_MAX)?.unwrap_or(1);
         let tables = table.get("runs").and_then(|runs| runs.get_ref().as_array());
         let blocks = document.runs.into_iter().flatten().zip(tables.into_iter().flatten());
         let file = Self {
             source: source.clone(),
-            name: name(document.name)?.unwrap_or_else(|| plain(&stem)),
+            name: validate_name(document.name)?.unwrap_or_else(|| sanitize_name(&stem)),
             budget: document.budget.as_ref().map(duration).transpose()?,
-            jobs: count(document.jobs, 256)?.and_then(|jobs| jobs.try_into().ok()),
-            blocks: blocks.map(|(own, table)| block(own, table, seeds)).try_collect()?,
+            jobs: validate_count(document.jobs, 256)?.and_then(|jobs| jobs.try_into().ok()),
+            blocks: blocks
+                .map(|(own, table)| parse_block(own, table, seeds))
+                .try_collect()?,
             accepted: document.accepted.into_iter().map(accepted).try_collect()?,
         };
         if file.blocks.is_empty() {
@@ -208,7 +211,7 @@ pub(super) fn read(path: &Path) -> Result<String, FileError> {
 }
 
 /// Rewords an error of the TOML parser for users.
-fn explained(message: &str) -> String {
+fn reword_toml_error(message: &str) -> String {
     let key = message
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split('`').next());
@@ -226,14 +229,16 @@ fn explained(message: &str) -> String {
 }
 
 /// Returns the entries of a table in the order of the file.
-fn in_order<'t, 'i>(table: &'t DeTable<'i>) -> Vec<(&'t Spanned<toml::de::DeString<'i>>, &'t Spanned<DeValue<'i>>)> {
+fn entries_in_file_order<'t, 'i>(
+    table: &'t DeTable<'i>,
+) -> Vec<(&'t Spanned<toml::de::DeString<'i>>, &'t Spanned<DeValue<'i>>)> {
     let mut entries: Vec<_> = table.iter().collect();
     entries.sort_by_key(|(key, _)| key.span().start);
     entries
 }
 
-fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, Wrong> {
-    let entries = table.get_ref().as_table().map(in_order);
+fn parse_block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, SpannedError> {
+    let entries = table.get_ref().as_table().map(entries_in_file_order);
     let entries = entries.ok_or_else(|| (table.span(), "expected a [[runs]] table".to_owned()))?;
     let has_seed = entries.iter().any(|(key, _)| key.get_ref() == "seed");
     let runs = match (has_seed, own.seeds, own.repeat) {
@@ -249,8 +254,8 @@ fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Blo
                 "`repeat` needs a fixed `seed`; add one, or use `seeds`".to_owned(),
             ));
         }
-        (true, None, repeat) => count(repeat, RUNS_MAX)?.unwrap_or(1),
-        (false, own, None) => count(own, RUNS_MAX)?.unwrap_or(seeds),
+        (true, None, repeat) => validate_count(repeat, RUNS_MAX)?.unwrap_or(1),
+        (false, own, None) => validate_count(own, RUNS_MAX)?.unwrap_or(seeds),
     };
 
     let flags = entries
@@ -258,7 +263,7 @@ fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Blo
         .filter(|(key, _)| !RunsTable::KEYS.contains(&key.get_ref().as_ref()));
     Ok(Block {
         at: table.span(),
-        name: name(own.name)?,
+        name: validate_name(own.name)?,
         seeds: runs,
         settings: flags
             .map(|(key, value)| setting(key.get_ref(), key.span(), value))
@@ -266,7 +271,7 @@ fn block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Blo
     })
 }
 
-fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result<Setting, Wrong> {
+fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result<Setting, SpannedError> {
     let array = value.get_ref().as_array();
     let values = match array {
         Some(array) => array.iter().map(|value| Ok((scalar(value)?, value.span()))).collect(),
@@ -289,7 +294,7 @@ fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result
 }
 
 /// Returns a value as it is written on the command line; empty for a flag that takes none.
-fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
+fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, SpannedError> {
     match value.get_ref() {
         DeValue::String(text) => not_empty(text, value.span()),
         DeValue::Integer(number) => match u64::from_str_radix(number.as_str(), number.radix()) {
@@ -309,7 +314,7 @@ fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, Wrong> {
     }
 }
 
-fn count(value: Option<Located<u64>>, max: u64) -> Result<Option<u64>, Wrong> {
+fn validate_count(value: Option<Located<u64>>, max: u64) -> Result<Option<u64>, SpannedError> {
     match value {
         Some(value) if !(1..=max).contains(value.get_ref()) => {
             let message = format!("expected a number from 1 to {max}, found {}", value.get_ref());
@@ -319,14 +324,14 @@ fn count(value: Option<Located<u64>>, max: u64) -> Result<Option<u64>, Wrong> {
     }
 }
 
-fn duration(value: &Located<toml::Value>) -> Result<Duration, Wrong> {
+fn duration(value: &Located<toml::Value>) -> Result<Duration, SpannedError> {
     positive_duration(&unquoted(value.get_ref())).map_err(|message| (value.span(), message))
 }
 
 /// Checks a name that becomes a directory and a part of a test's name.
-fn name(value: Option<Located<String>>) -> Result<Option<String>, Wrong> {
+fn validate_name(value: Option<Located<String>>) -> Result<Option<String>, SpannedError> {
     match value {
-        Some(name) if plain(name.get_ref()) != *name.get_ref() => {
+        Some(name) if sanitize_name(name.get_ref()) != *name.get_ref() => {
             Err((name.span(), "expected letters, digits, `-` and `_`".to_owned()))
         }
         value => Ok(value.map(Located::into_inner)),
@@ -342,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_in_its_order() {
+    fn parsing_preserves_file_order() {
         let file = parse(
             "seeds = 3\nbudget = \"15m\"\n\n[[runs]]\nsystem = [\"builtin\", \"etcd\"]\nrate = 1_000\n\n[[runs]]\n\
              name = \"quick\"\nworld = \"simulation\"\nseeds = 200\n\n[[accepted]]\nfailure = \"linearizable\"\n\
@@ -370,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_reported_with_its_place_and_the_remedy() {
+    fn parse_error_has_position_and_fix() {
         let begin = "[[runs]]\nworkload = \"register\"\n";
         for (text, expected) in [
             ("", "nightly.toml:1:1: the campaign has no runs; add a [[runs]] table"),
@@ -405,10 +410,10 @@ mod tests {
     }
 
     #[test]
-    fn names_can_be_folders_and_packages() {
-        assert_eq!(plain("etcd-3.5"), "etcd-3_5");
-        assert_eq!(plain("/usr/bin/etcd"), "usr-bin-etcd");
-        assert_eq!(plain("../.."), "__-__");
-        assert_eq!(plain("/"), "campaign");
+    fn sanitized_names_are_valid_directory_and_package_names() {
+        assert_eq!(sanitize_name("etcd-3.5"), "etcd-3_5");
+        assert_eq!(sanitize_name("/usr/bin/etcd"), "usr-bin-etcd");
+        assert_eq!(sanitize_name("../.."), "__-__");
+        assert_eq!(sanitize_name("/"), "campaign");
     }
 }

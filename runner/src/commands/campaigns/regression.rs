@@ -12,7 +12,7 @@ use tribunal_reports::outage::is_outage;
 use tribunal_reports::{plural, visible};
 
 use super::file::{CampaignFile, FileError};
-use crate::batch::plan::plain;
+use crate::batch::plan::sanitize_name;
 use crate::commands::TestRunner;
 use crate::commands::shrink::sequence;
 use crate::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
@@ -119,7 +119,7 @@ impl Regression {
             .map_or(&*property, |finding| finding.class.name());
         Ok(Self {
             campaign: campaign.to_owned(),
-            name: plain(&format!("{anomaly}-{}", test.seed())),
+            name: sanitize_name(&format!("{anomaly}-{}", test.seed())),
             headline: visible(&report.verdict.headline)
                 .chars()
                 .take(HEADLINE_CHARS_MAX)

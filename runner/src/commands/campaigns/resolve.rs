@@ -51,8 +51,8 @@ pub(super) fn resolve(
 ) -> Result<Vec<Case>, FileError> {
     check_flags(file)?;
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
-        case_of(&case.flags, &case.name)
-            .map_err(|message| file.source.error(&error_span(combination, &case.name), message))
+        resolve_case(&case.flags, &case.name)
+            .map_err(|error| file.source.error(&error_span(combination, &case.name), error))
     });
     resolved.collect()
 }
@@ -112,7 +112,7 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
             // Some flags are valid only in a crash test. Whether the table has one is checked with its combinations.
             let words = ["--crash-test".to_owned(), setting.word(value)];
             if let Err(error) = RunConfig::parse_words(words.into_iter().unique()) {
-                return Err(file.source.error(at, in_one_line(&error.to_string())));
+                return Err(file.source.error(at, condense_clap_error(&error.to_string())));
             }
         }
     }
@@ -120,7 +120,7 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
 }
 
 /// Formats an error of clap without the usage of a command, which the user did not type.
-fn in_one_line(text: &str) -> String {
+fn condense_clap_error(text: &str) -> String {
     let text = text
         .lines()
         .map(str::trim)
@@ -130,9 +130,18 @@ fn in_one_line(text: &str) -> String {
     text.strip_prefix("error: ").unwrap_or(&text).to_owned()
 }
 
+/// The reason why a case cannot run.
+#[derive(Debug, thiserror::Error)]
+enum CaseError {
+    #[error("{}", condense_clap_error(&.0.to_string()))]
+    Flags(anyhow::Error),
+    #[error("{0:#}")]
+    Settings(anyhow::Error),
+}
+
 /// Checks the flags of a case.
-fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
-    let written = RunConfig::parse_words(flags.iter().cloned()).map_err(|error| in_one_line(&error.to_string()))?;
+fn resolve_case(flags: &[String], name: &str) -> Result<Case, CaseError> {
+    let written = RunConfig::parse_words(flags.iter().cloned()).map_err(CaseError::Flags)?;
     let settings = RunConfig {
         name: name.to_owned(),
         ..written
@@ -140,7 +149,7 @@ fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
     let test = settings
         .with_seed(settings.seed.unwrap_or(1))
         .test(&Registry::default());
-    let test = test.map_err(|error| format!("{error:#}"))?;
+    let test = test.map_err(CaseError::Settings)?;
     Ok(Case {
         usage: SettingUsage::of(&settings, &test.spec),
         settings,
@@ -155,7 +164,7 @@ fn case_of(flags: &[String], name: &str) -> Result<Case, String> {
 fn error_span(combination: &Combination<'_>, name: &str) -> Range<usize> {
     let guilty = (0..combination.chosen.len())
         .rev()
-        .find(|index| case_of(&combination.words_without(Some(*index)), name).is_ok());
+        .find(|index| resolve_case(&combination.words_without(Some(*index)), name).is_ok());
     match guilty.and_then(|index| combination.chosen.get(index)) {
         Some((setting, value)) => setting.values[*value].1.clone(),
         None => combination.block.at.clone(),

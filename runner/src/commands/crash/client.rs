@@ -100,7 +100,7 @@ impl<'a> CrashClient<'a> {
             match self.perform_within(&op, self.timeout().max(began.elapsed())).await {
                 Ok(()) => return Ok(()),
                 Err(error) if began.elapsed() >= patience => {
-                    let error = self.session.nodes.about(self.connection.node(), &error);
+                    let error = self.session.nodes.about(self.connection.node(), &error.to_string());
                     return Err(Symptom::timeout(kind, patience, &error));
                 }
                 Err(_) => sleep(began.elapsed() / 4).await,
@@ -109,7 +109,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs one operation, and returns the reason if it did not succeed.
-    pub async fn perform(&mut self, op: &Op) -> Result<(), String> {
+    pub async fn perform(&mut self, op: &Op) -> Result<(), OperationError> {
         self.perform_within(op, self.timeout()).await
     }
 
@@ -122,10 +122,10 @@ impl<'a> CrashClient<'a> {
         }
     }
 
-    async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), String> {
+    async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), OperationError> {
         let session = self.session;
         let connected = self.connection.connect(timeout).await;
-        connected.map_err(|failure| format!("the client cannot connect: {failure:?}"))?;
+        connected.map_err(OperationError::Connect)?;
 
         let worker = Worker {
             env: &session.executor.env,
@@ -148,8 +148,17 @@ impl<'a> CrashClient<'a> {
             .iter()
             .rfind(|step| step.client == self.number)
             .and_then(ClientStep::error);
-        error.map_or(Ok(()), |error| Err(error.to_owned()))
+        error.map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error.to_owned())))
     }
+}
+
+/// The reason why an operation did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OperationError {
+    #[error("the client cannot connect: {0:?}")]
+    Connect(tribunal_workload::Failure),
+    #[error("{0}")]
+    Unsuccessful(String),
 }
 
 /// Records the operations of all clients, in the order of their invocations. A process ID is the number of a client.

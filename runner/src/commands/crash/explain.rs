@@ -14,7 +14,7 @@ const PAGE_BYTES: u64 = 4096;
 pub(super) fn cause(state: &CrashState) -> String {
     let mut crashes = std::iter::once(state).chain(&state.recording.origin);
     let loss = crashes.find_map(|crash| losses(crash).into_iter().next());
-    loss.unwrap_or_else(|| format!("the crash was {}", moment(state)))
+    loss.unwrap_or_else(|| format!("the crash was {}", describe_crash_point(state)))
 }
 
 /// Returns the sentences that follow the symptom in a finding.
@@ -34,7 +34,10 @@ pub(super) fn explanation(failed: &FailedState) -> String {
             } else {
                 "The node was"
             };
-            sentences.push(format!("{nodes} killed {}, and restarted.", moment(origin)));
+            sentences.push(format!(
+                "{nodes} killed {}, and restarted.",
+                describe_crash_point(origin)
+            ));
             "Then the power failed"
         }
         Some(origin) => {
@@ -107,7 +110,7 @@ fn crash_sentence(subject: &str, state: &CrashState) -> String {
         Some(of_node) => format!(". On {of_node}"),
         None => format!(", and {loss}"),
     });
-    format!("{subject} {}{}.", moment(state), losses.join(""))
+    format!("{subject} {}{}.", describe_crash_point(state), losses.join(""))
 }
 
 /// Returns a clause for each node that loses something.
@@ -151,7 +154,7 @@ fn next_operation(state: &CrashState) -> Option<&FileOperation> {
 }
 
 /// Says where a crash happened.
-fn moment(state: &CrashState) -> String {
+fn describe_crash_point(state: &CrashState) -> String {
     let quoted = |operation: &FileOperation| format!("\"{} {}\"", operation.verb(), operation.name());
     let last = state.recording.last_operation(state.node, state.position).map(quoted);
     match (last, next_operation(state).map(quoted)) {

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn same_message_and_losses_are_one_cause_whenever_the_crash_came() {
+    fn same_message_and_losses_share_a_cause_across_crash_points() {
         let early = finding("the log is empty", &[Condition::NoResponse]);
         let second = finding("the log is empty", &[Condition::SecondCrash]);
         assert!(!early.is_same_cause(&finding("bad checksum", &[Condition::SecondCrash])));

@@ -123,7 +123,7 @@ impl SharedSearch {
     /// Runs the workers, and returns when all have ended.
     fn run_workers(&self) {
         if let Some(directory) = &self.test.spec.config.crash_state {
-            return self.run_worker(saved::start_again(self, directory));
+            return self.run_worker(saved::recover_saved_state(self, directory));
         }
 
         let count = match self.plan.is_cluster {
@@ -181,7 +181,7 @@ pub(crate) async fn run(
     progress: &dyn Progress,
     mut interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf, Vec<FindingKind>), RunError> {
-    let (dir, _, digests) = files::begin(test)?;
+    let (dir, _, digests) = files::create_run_dir(test)?;
     let plan = CrashPlan::of(&test.spec);
     let obstacle = plan.obstacle(&test.spec);
     let jobs = if series.is_some() {

@@ -119,7 +119,7 @@ fn bare_quorums(results: &SearchResults) -> Property {
 }
 
 /// Says how far a pass reaches, since a bug beyond these limits cannot show.
-pub(super) fn reach(results: &SearchResults, spec: &RunSpec) -> String {
+pub(super) fn describe_limits(results: &SearchResults, spec: &RunSpec) -> String {
     let values = match results.value_bytes_max {
         0 => "no large values".to_owned(),
         bytes => format!("values of up to {}", plural(u64::from(bytes), "byte")),
@@ -316,11 +316,11 @@ fn counts(kind: &KindCoverage) -> String {
     format!(
         "{tried} of {points} points, {} of {} states",
         grouped(kind.states_tried),
-        possible(kind)
+        format_possible_states(kind)
     )
 }
 
-fn possible(kind: &KindCoverage) -> String {
+fn format_possible_states(kind: &KindCoverage) -> String {
     match kind.states.max(kind.states_tried as f64) {
         states if states < 1e7 => format!("about {}", grouped(states as u64)),
         states if states < 1e60 => format!("about 10^{:.0}", states.log10()),
@@ -340,7 +340,7 @@ mod tests {
     const CLUSTER: &[&str] = &["--nodes=3"];
 
     /// Returns the exit code and one property of a sufficient test, after a change to its results.
-    fn changed(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
+    fn verdict_after_change(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
         let mut results = SearchResults {
             tried: [(CrashKind::Workload, 90), (CrashKind::FailedSync, 5)].into(),
             waiting: [CrashKind::FailedSync].into(),
@@ -364,7 +364,10 @@ mod tests {
 
     /// Returns a property before and after a change that must turn exit code 0 into 3.
     fn with_gap(id: &str, change: impl FnOnce(&mut SearchResults)) -> [Property; 2] {
-        let cases = [changed(id, &[], |_| {}), changed(id, &[], change)];
+        let cases = [
+            verdict_after_change(id, &[], |_| {}),
+            verdict_after_change(id, &[], change),
+        ];
         assert_eq!([cases[0].0, cases[1].0], [0, 3], "{cases:?}");
         cases.map(|(_, property)| property)
     }
@@ -373,7 +376,7 @@ mod tests {
     fn recovery_needs_a_crash_after_an_acknowledged_write() {
         let id = BuiltIn::CrashRecovery.id();
         let [held, untested] = with_gap(id, |results| results.witnesses = 0);
-        let (_, failed) = changed(id, &[], |results| {
+        let (_, failed) = verdict_after_change(id, &[], |results| {
             results
                 .findings
                 .push(CrashFinding::new(Symptom::new("", ""), "later", "", "", Vec::new()))
@@ -403,7 +406,7 @@ mod tests {
                     kind.points_tried = u64::from(name == tried);
                 }
             };
-            changed("crash-points", flags, only).0
+            verdict_after_change("crash-points", flags, only).0
         };
         assert_eq!(code("write log", &[]), 3);
         assert_eq!(code("write log", &["--allow-untested=faults"]), 3);
@@ -412,14 +415,14 @@ mod tests {
     }
 
     #[test]
-    fn cluster_needs_a_turn_for_every_step_but_no_effect() {
+    fn cluster_coverage_requires_attempting_every_tour_step() {
         let with = |ended, effective| {
             let step = StepCoverage {
                 ended,
                 effective,
                 ..StepCoverage::default()
             };
-            changed("tour-lag", CLUSTER, |results| {
+            verdict_after_change("tour-lag", CLUSTER, |results| {
                 results.tour = [("lag".to_owned(), step)].into()
             })
         };
@@ -430,7 +433,7 @@ mod tests {
     #[test]
     fn store_that_needs_all_nodes_passes() {
         let cases = [true, false].map(|has_served| {
-            changed("bare-quorum", CLUSTER, |results| {
+            verdict_after_change("bare-quorum", CLUSTER, |results| {
                 results.quorums.entry([].into()).or_default().add(has_served)
             })
         });

@@ -131,7 +131,7 @@ impl StateClass {
 
 /// What happens around a crash.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Surroundings {
+struct CrashContext {
     step: String,
     /// True in a tour, unless the step is about the node.
     is_bystander: bool,
@@ -297,7 +297,7 @@ pub(super) fn fair_positions(recording: &Recording, plan: &CrashPlan) -> Option<
 }
 
 /// Chooses the positions whose states are tried.
-fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rng) -> BTreeMap<usize, Surroundings> {
+fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rng) -> BTreeMap<usize, CrashContext> {
     if recording.kind == CrashKind::FailedSync {
         return positions_after_failed_sync(recording, rng);
     }
@@ -311,7 +311,7 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
     let fair = fair_positions(recording, plan);
     let is_tour = !recording.tour.visits.is_empty();
 
-    let mut alike: BTreeMap<Surroundings, Vec<usize>> = BTreeMap::new();
+    let mut alike: BTreeMap<CrashContext, Vec<usize>> = BTreeMap::new();
     for position in (0..=kinds.len()).filter(|position| fair.as_ref().is_none_or(|fair| fair.contains(position))) {
         let node = recording
             .operations
@@ -329,7 +329,7 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
             .chain(after.first())
             .map(|index| &kinds[*index]);
         let rarest = neighbors.min_by_key(|kind| frequencies[kind]).filter(|_| is_tour);
-        let around = Surroundings {
+        let around = CrashContext {
             pair: format!("{last}, {next}"),
             step: visit.map(|visit| visit.step.name()).unwrap_or_default(),
             is_bystander: is_tour && visit.is_none_or(|visit| visit.node != Some(node)),
@@ -350,7 +350,7 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
 
 /// A program that ignores the failure is most exposed at its next acknowledgment, since a later append may rewrite the
 /// page. One that builds on the dropped page fails later.
-fn positions_after_failed_sync(recording: &Recording, rng: &mut ChaCha8Rng) -> BTreeMap<usize, Surroundings> {
+fn positions_after_failed_sync(recording: &Recording, rng: &mut ChaCha8Rng) -> BTreeMap<usize, CrashContext> {
     let operations = &recording.operations;
     let Some((index, (_, failure))) = operations
         .iter()
@@ -368,9 +368,9 @@ fn positions_after_failed_sync(recording: &Recording, rng: &mut ChaCha8Rng) -> B
     let positions = positions
         .into_iter()
         .chain(acknowledged.map(|step| (recording.position_at(step.binding_ns), "acknowledged")));
-    let named = |name: &str| Surroundings {
+    let named = |name: &str| CrashContext {
         pair: name.to_owned(),
-        ..Surroundings::default()
+        ..CrashContext::default()
     };
     positions.map(|(position, name)| (position, named(name))).collect()
 }

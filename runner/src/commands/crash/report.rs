@@ -12,7 +12,7 @@ use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
 use tribunal_world_process::cluster::stack_trace;
 
 use super::finding::CrashFinding;
-use super::properties::{properties, reach, total};
+use super::properties::{describe_limits, properties, total};
 use super::saved::node_directory;
 use super::{FindingKind, SearchResults, SharedSearch};
 use crate::output::report::ReportDraft;
@@ -121,7 +121,7 @@ pub(super) fn write(
                 plural(results.tried.values().sum::<u64>(), "crash state"),
                 grouped(all.points_tried),
                 grouped(all.points),
-                reach(&results, spec),
+                describe_limits(&results, spec),
                 describe_untested(&draft.properties, ""),
             )
         }),

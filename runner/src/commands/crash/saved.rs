@@ -89,7 +89,7 @@ impl SavedState {
 }
 
 /// Recovers from the state in the directory of a finding.
-pub(super) async fn start_again(shared: &SharedSearch, directory: &Path) -> anyhow::Result<()> {
+pub(super) async fn recover_saved_state(shared: &SharedSearch, directory: &Path) -> anyhow::Result<()> {
     let loaded = load(directory, shared.test.spec.cluster.nodes);
     let (record, mut recovery) =
         loaded.map_err(|error| anyhow::anyhow!("cannot start {}: {error:#}", directory.display()))?;

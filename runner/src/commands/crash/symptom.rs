@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_differ_by_their_words_but_not_by_their_numbers() {
+    fn symptom_comparison_ignores_numbers() {
         let exit = |message| Symptom::with_message(EXITS, message);
         let first = exit("n1: exit code 1: cannot open /runs/a/1.snap at index 17");
         assert!(first.is_like(&exit("n3: exit code 1: cannot open /runs/b/f.snap at index 2a")));

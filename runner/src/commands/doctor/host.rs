@@ -84,7 +84,7 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
         ..RunConfig::default()
     };
     let test = settings.test(&Registry::default())?;
-    let Some((faults, dir)) = try_each(&test, |test| inject(test, runner))? else {
+    let Some((faults, dir)) = try_each_fault(&test, |test| inject(test, runner))? else {
         return Ok(None);
     };
     let disk_error = try_own_disks(&binary).err();
@@ -118,7 +118,7 @@ type TrialResult = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
 /// effect and did not, or had no turn, are tried once more, for longer.
-fn try_each(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialResult {
+fn try_each_fault(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialResult {
     let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
         return Ok(None);
     };
@@ -183,7 +183,7 @@ fn one_of_each(test: Test, stretch: u64) -> Test {
             _ => step.duration_ms.min(LASTS_MS),
         };
         step.duration_ms = stretch * duration_ms;
-        make_certain(&mut step.fault);
+        raise_fault_probability(&mut step.fault);
         at_ms += step.duration_ms + stretch * PAUSE_MS;
         faults.steps.push(step);
     }
@@ -191,7 +191,7 @@ fn one_of_each(test: Test, stretch: u64) -> Test {
 }
 
 /// Raises the probability of faults that only strike now and then.
-fn make_certain(fault: &mut Fault) {
+fn raise_fault_probability(fault: &mut Fault) {
     match fault {
         Fault::Link {
             effect:
@@ -234,10 +234,10 @@ mod tests {
 
     /// Tries kills and pauses, of which pauses take effect only from run `works_from` on. Returns the kinds and
     /// durations of each run, and whether pauses count as working.
-    fn runs(works_from: usize) -> (Vec<Vec<(FaultKind, u64)>>, bool) {
+    fn run_trials(works_from: usize) -> (Vec<Vec<(FaultKind, u64)>>, bool) {
         let test = RunConfig::from_words(&["--nemesis=kill,pause", "--seed=1"]).test(&Registry::default());
         let mut runs = Vec::new();
-        let tried = try_each(&test.expect("valid flags"), |test| {
+        let tried = try_each_fault(&test.expect("valid flags"), |test| {
             let steps = test.schedule().steps;
             runs.push(steps.iter().map(|step| (step.fault.kind(), step.duration_ms)).collect());
             let faults = steps.iter().map(|step| FaultSummary {
@@ -259,15 +259,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fault_without_effect_is_tried_again_once_and_for_longer() {
-        let (once, works) = runs(1);
+    fn only_ineffective_fault_gets_one_longer_retry() {
+        let (once, works) = run_trials(1);
         assert!(once.len() == 1 && works, "{once:?}");
         let pause = once[0].iter().find(|(kind, _)| *kind == FaultKind::Pause);
         let twice = vec![
             once[0].clone(),
             vec![(FaultKind::Pause, LONGER * pause.expect("it is tried").1)],
         ];
-        assert_eq!(runs(2), (twice.clone(), true));
-        assert_eq!(runs(3), (twice, false));
+        assert_eq!(run_trials(2), (twice.clone(), true));
+        assert_eq!(run_trials(3), (twice, false));
     }
 }

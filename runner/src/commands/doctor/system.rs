@@ -409,7 +409,7 @@ impl SystemCheck<'_> {
                 if *node == nodes[0] {
                     self.starts_empty(&mut probe, workload).await?;
                 }
-                functions(&mut probe, workload, self.file, *node).await
+                check_functions(&mut probe, workload, self.file, *node).await
             };
             let result = steps.await;
 
@@ -434,7 +434,7 @@ impl SystemCheck<'_> {
             );
             return;
         };
-        let result = self.refusals(workload, &nodes).await;
+        let result = self.check_rejected_writes(workload, &nodes).await;
         if self.report(
             result,
             &format!("{workload} while a node is paused: rejected requests have no effect"),
@@ -463,7 +463,7 @@ impl SystemCheck<'_> {
     }
 
     /// Writes while each node is paused. A write that is refused must never be visible.
-    async fn refusals(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+    async fn check_rejected_writes(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut refused = Vec::new();
         for paused in nodes {
             let pause = Fault::Pause {
@@ -487,7 +487,7 @@ impl SystemCheck<'_> {
         for (key, write, why) in refused {
             let read = probe.messages.read(&key);
             let output = probe.eventually(&read).await?;
-            if shows(&output, value_of(&write)) {
+            if read_contains(&output, value_of(&write)) {
                 let remedy = remedy(self.file, "respond with code 0", "let no rule match that response");
                 bail!(
                     "{} returned {why:?}, a definite error, but took effect; {remedy} unless the request certainly has no effect",
@@ -528,7 +528,7 @@ impl SystemCheck<'_> {
                 .eventually(&read)
                 .await
                 .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
-            let has_write = |output: &Value| shows(output, value_of(&write));
+            let has_write = |output: &Value| read_contains(output, value_of(&write));
             let later = probe.read_until(&read, staleness(self.file, workload), has_write);
             if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
                 let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
@@ -569,7 +569,7 @@ fn value_of(write: &Op) -> &Value {
 }
 
 /// Returns true if a read shows a written value: its output is the value, or a list that contains it.
-fn shows(output: &Value, value: &Value) -> bool {
+fn read_contains(output: &Value, value: &Value) -> bool {
     match output {
         Value::List(list) => list.contains(value),
         other => other == value,
@@ -577,7 +577,12 @@ fn shows(output: &Value, value: &Value) -> bool {
 }
 
 /// Tests each function of a workload through one node, without concurrent requests.
-async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile, node: NodeId) -> anyhow::Result<()> {
+async fn check_functions(
+    probe: &mut TestClient,
+    workload: Workload,
+    file: &SystemFile,
+    node: NodeId,
+) -> anyhow::Result<()> {
     let key = format!("doctor-{node}");
     let done = |op: &Op, answer: OpResult| match answer {
         OpResult::Done(output) => Ok(output),
@@ -606,7 +611,7 @@ async fn functions(probe: &mut TestClient, workload: Workload, file: &SystemFile
         Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),
         Workload::Counter => number(after) == number(&before) + 1,
         Workload::UniqueIds | Workload::Append | Workload::Bank => *after != before,
-        _ => shows(after, value),
+        _ => read_contains(after, value),
     };
     let after = probe.read_until(&read, staleness(file, workload), is_right).await;
     let after = done(&read, after)?;

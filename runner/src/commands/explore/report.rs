@@ -158,8 +158,10 @@ impl Exploration {
     pub fn report(&self) -> ReportWithoutHistory {
         let parts = &self.parts;
         let violations = self.violations();
-        let mut properties = Invariant::ALL.map(|invariant| checked(invariant, parts)).to_vec();
-        properties.extend(parts.iter().map(reached));
+        let mut properties = Invariant::ALL
+            .map(|invariant| invariant_property(invariant, parts))
+            .to_vec();
+        properties.extend(parts.iter().map(coverage_property));
         let states = grouped(parts.iter().map(|part| part.explored.progress.distinct).sum());
         let headline = match violations.first() {
             Some((_, first)) => format!(
@@ -195,7 +197,7 @@ impl Exploration {
 }
 
 /// Returns the property for an invariant, over all parts in which it can be violated.
-fn checked(invariant: Invariant, parts: &[LayerResult]) -> Property {
+fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
     let speaks = |part: &&LayerResult| match invariant {
         Invariant::ReadIndexFresh | Invariant::ReadsConfirmed => part.settings.has_reads,
         Invariant::AcknowledgedOnQuorum => part.settings.has_writes,
@@ -234,7 +236,7 @@ fn checked(invariant: Invariant, parts: &[LayerResult]) -> Property {
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
-fn reached(part: &LayerResult) -> Property {
+fn coverage_property(part: &LayerResult) -> Property {
     let explored = &part.explored;
     let never: Vec<&str> = explored
         .happened
@@ -411,7 +413,7 @@ mod tests {
             traces: None,
         };
         let layers = [layer(9, false), layer(9, true), layer(0, false)];
-        BuiltIn::ModelInvariant.assert_both_sides(layers.map(|layer| checked(invariant, &[layer])));
-        BuiltIn::ModelCoverage.assert_both_sides([9, 1].map(|states| reached(&layer(states, false))));
+        BuiltIn::ModelInvariant.assert_both_sides(layers.map(|layer| invariant_property(invariant, &[layer])));
+        BuiltIn::ModelCoverage.assert_both_sides([9, 1].map(|states| coverage_property(&layer(states, false))));
     }
 }

@@ -80,7 +80,7 @@ impl<'a> Validation<'a> {
                 let test = record::load_test(dir).with_context(|| format!("{name} cannot be repeated"))?;
                 simulate(&test, self.interrupted)
             } else {
-                of_files(dir)
+                validate_evidence_files(dir)
             };
             self.add(name, result);
         }
@@ -117,9 +117,12 @@ impl<'a> Validation<'a> {
         for validated in results.values().flatten() {
             all.add(validated);
         }
-        let mut properties = vec![explained(&results, &all, self.is_interrupted()), taken(&all)];
+        let mut properties = vec![
+            conformance_property(&results, &all, self.is_interrupted()),
+            step_coverage_property(&all),
+        ];
         if results.len() <= LISTED_MAX {
-            properties.extend(results.iter().map(|(name, result)| of_run(name, result)));
+            properties.extend(results.iter().map(|(name, result)| run_property(name, result)));
         }
         let findings = results.iter().filter_map(|(name, result)| {
             let first = result.as_ref().ok()?.first.as_ref()?;
@@ -152,7 +155,7 @@ impl<'a> Validation<'a> {
     /// Records the result of a run, unless it was cut short.
     fn add(&self, name: String, result: RunResult) {
         if !self.is_interrupted() {
-            (self.on_run)(&name, &line(&result));
+            (self.on_run)(&name, &summary_line(&result));
             lock(&self.results).insert(name, result);
         }
     }
@@ -182,7 +185,7 @@ fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
 }
 
 /// Explains the evidence that the nodes of a run on processes left.
-fn of_files(dir: &Path) -> RunResult {
+fn validate_evidence_files(dir: &Path) -> RunResult {
     let folder = dir.join("evidence");
     if !folder.is_dir() {
         return Err(EvidenceError::NoEvidence);
@@ -223,7 +226,7 @@ fn describe_coverage(validated: &ValidationResult) -> String {
     }
 }
 
-fn sentence(first: &Unexplained) -> String {
+fn describe_unexplained(first: &Unexplained) -> String {
     format!(
         "{} reported a step that the model does not allow (event {} of incarnation {}): {}, but {}",
         first.node, first.place, first.incarnation, first.said, first.expected
@@ -231,11 +234,11 @@ fn sentence(first: &Unexplained) -> String {
 }
 
 /// Describes the result for a run in one line.
-fn line(result: &RunResult) -> String {
+fn summary_line(result: &RunResult) -> String {
     match result {
         Err(why) => format!("not checked: {why}"),
         Ok(validated) => match &validated.first {
-            Some(first) => sentence(first),
+            Some(first) => describe_unexplained(first),
             None => format!(
                 "{} events explained; {}",
                 grouped(validated.events),
@@ -245,17 +248,21 @@ fn line(result: &RunResult) -> String {
     }
 }
 
-fn of_run(name: &str, result: &RunResult) -> Property {
+fn run_property(name: &str, result: &RunResult) -> Property {
     let assessment = match result {
-        Err(_) => Assessment::undecided(line(result)),
-        Ok(validated) if validated.unexplained > 0 => Assessment::violated(line(result)),
-        Ok(validated) => Assessment::counted(validated.events, line(result)),
+        Err(_) => Assessment::undecided(summary_line(result)),
+        Ok(validated) if validated.unexplained > 0 => Assessment::violated(summary_line(result)),
+        Ok(validated) => Assessment::counted(validated.events, summary_line(result)),
     };
     let id = format!("explained-in-{name}").replace(['/', ' '], "-");
     BuiltIn::EvidenceExplained.named(&id, &format!("Evidence of {name}"), assessment)
 }
 
-fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_interrupted: bool) -> Property {
+fn conformance_property(
+    results: &BTreeMap<String, RunResult>,
+    all: &ValidationResult,
+    is_interrupted: bool,
+) -> Property {
     let unknown = results
         .iter()
         .find_map(|(name, result)| Some((name, result.as_ref().err()?)));
@@ -263,7 +270,7 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_i
         .iter()
         .find_map(|(name, result)| Some((name, result.as_ref().ok()?.first.as_ref()?)));
     let assessment = match (first, unknown) {
-        (Some((name, first)), _) => Assessment::violated(format!("{name}: {}", sentence(first))),
+        (Some((name, first)), _) => Assessment::violated(format!("{name}: {}", describe_unexplained(first))),
         (None, Some((name, why))) => Assessment::undecided(format!("{name} was not checked: {why}")),
         (None, None) if is_interrupted => {
             Assessment::undecided(format!("interrupted after {}", plural(results.len(), "run")))
@@ -290,7 +297,7 @@ fn explained(results: &BTreeMap<String, RunResult>, all: &ValidationResult, is_i
     BuiltIn::EvidenceExplained.property(assessment)
 }
 
-fn taken(all: &ValidationResult) -> Property {
+fn step_coverage_property(all: &ValidationResult) -> Property {
     let is_all = Action::ALL.iter().all(|action| all.actions.contains_key(action));
     let counts: Vec<String> = all
         .actions
@@ -308,7 +315,7 @@ fn taken(all: &ValidationResult) -> Property {
 }
 
 fn finding(name: &str, first: &Unexplained) -> Finding {
-    let sentence = format!("{name}: {}", sentence(first));
+    let sentence = format!("{name}: {}", describe_unexplained(first));
     Finding {
         context: format!("The event was recorded at {:.3} s.", first.at_ns as f64 / 1e9),
         time_ns: first.at_ns,
@@ -375,11 +382,11 @@ mod tests {
         for (name, bytes) in files {
             std::fs::write(dir.path().join("evidence").join(name), bytes).expect("written");
         }
-        of_files(dir.path())
+        validate_evidence_files(dir.path())
     }
 
     #[test]
-    fn evidence_that_is_whole_is_explained() {
+    fn complete_evidence_conforms_to_model() {
         let validated = validate_files(&[
             ("n1-0.bin", file(&events_of(1, 0))),
             ("n2-0.bin", file(&events_of(2, 0))),
@@ -400,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_step_explains_is_named_with_its_place() {
+    fn reports_position_of_unexplained_event() {
         let mut events = events_of(2, 0);
         events.push(Evidence::Vote {
             term: Term(1),
@@ -409,7 +416,7 @@ mod tests {
         });
         let validated = validate_files(&[("n1-0.bin", file(&events_of(1, 0))), ("n2-0.bin", file(&events))]);
         assert_eq!(
-            line(&validated),
+            summary_line(&validated),
             "n2 reported a step that the model does not allow (event 6 of incarnation 0): n2 is the leader of term 1, \
              but it was not a candidate in term 1"
         );
@@ -421,13 +428,13 @@ mod tests {
         BuiltIn::EvidenceExplained.assert_both_sides([whole, validated, Ok(ValidationResult::default())].map(
             |result| {
                 let all = result.as_ref().expect("readable").clone();
-                explained(&[("run".to_owned(), result)].into(), &all, false)
+                conformance_property(&[("run".to_owned(), result)].into(), &all, false)
             },
         ));
     }
 
     #[test]
-    fn evidence_that_is_not_as_it_was_left_proves_nothing() {
+    fn modified_evidence_proves_nothing() {
         let [one, two] = [1, 2].map(|node| file(&events_of(node, 0)));
         let why = |files: &[(&str, Vec<u8>)]| validate_files(files).expect_err("nothing is proved").to_string();
         assert_eq!(

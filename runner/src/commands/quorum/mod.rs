@@ -81,7 +81,7 @@ impl Quorum {
         let mut properties = Vec::new();
         let ended = block_on_until(interrupted, async {
             for nodes in self.sizes.clone() {
-                let property = count(self, nodes, &started).await?;
+                let property = measure_quorum(self, nodes, &started).await?;
                 on_result(&property);
                 properties.push(property);
             }
@@ -119,7 +119,7 @@ impl Quorum {
 }
 
 /// Counts how many nodes a write needs in a cluster of this size.
-async fn count(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow::Result<Property> {
+async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow::Result<Property> {
     let stamp = started.strftime(STAMP).to_string();
     let dir = RunDir::create(&quorum.runs_dir, "quorum-nodes", &stamp, u64::from(nodes))?;
     let config = ClusterConfig {

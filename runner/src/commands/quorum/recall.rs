@@ -69,14 +69,14 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
 
     let image = dir.join("image");
     for node in &nodes {
-        copy(&data(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
+        copy(&data_dir(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
     }
     let size = nodes.len() / 2 + 1;
     let mut majorities = 0_u64;
     let mut failure = None;
     for majority in combinations(&nodes, size) {
         for node in &majority {
-            let data = data(dir, *node);
+            let data = data_dir(dir, *node);
             fs::remove_dir_all(&data)
                 .and_then(|()| copy(&image.join(node.to_string()), &data))
                 .context("cannot restore the nodes' data")?;
@@ -95,7 +95,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
     } else {
         "kept by the operating system"
     };
-    Ok(recalled(
+    Ok(recall_property(
         nodes.len(),
         failure.map_or(Ok(majorities), Err),
         written.len(),
@@ -104,7 +104,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
 }
 
 /// Returns the property, given the number of majorities that have all `writes`, or the problem with one of them.
-fn recalled(nodes: usize, majorities: Result<u64, Assessment>, writes: usize, unsynced: &str) -> Property {
+fn recall_property(nodes: usize, majorities: Result<u64, Assessment>, writes: usize, unsynced: &str) -> Property {
     let assessment = match majorities {
         Err(problem) => problem,
         Ok(count) => Assessment::unrefuted(
@@ -256,7 +256,7 @@ async fn read(world: &ProcessWorld<'_>, node: NodeId) -> Option<AcknowledgedWrit
     Some(pairs.collect())
 }
 
-fn data(dir: &Path, node: NodeId) -> std::path::PathBuf {
+fn data_dir(dir: &Path, node: NodeId) -> std::path::PathBuf {
     dir.join("nodes").join(node.to_string()).join("data")
 }
 
@@ -303,6 +303,6 @@ mod tests {
             (Ok(3), 0),
         ];
         BuiltIn::MajorityRecall
-            .assert_both_sides(cases.map(|(majorities, writes)| recalled(3, majorities, writes, "lost")));
+            .assert_both_sides(cases.map(|(majorities, writes)| recall_property(3, majorities, writes, "lost")));
     }
 }

@@ -241,7 +241,7 @@ bug = { issue = 1, url = "u", effect = "e" }
     }
 
     #[test]
-    fn a_mistake_has_its_line() {
+    fn parse_error_has_line_number() {
         for (from, to, expected) in [
             (
                 "\"kill\"",

@@ -85,7 +85,7 @@ impl Search {
         let mut later = Ok(BTreeSet::new());
         if let Some(system) = &case.affected {
             let is_complete = self.repeat(case, system, self.budget, true, runner, |report, before| {
-                found_after = time_of(case, report).map(|time| before + time);
+                found_after = time_to_bug(case, report).map(|time| before + time);
                 found_after.is_some()
             })?;
             if !is_complete {
@@ -175,7 +175,7 @@ impl Search {
 }
 
 /// Returns the time at which a run showed the bug, if it did.
-fn time_of(case: &Case, report: &Report) -> Option<Duration> {
+fn time_to_bug(case: &Case, report: &Report) -> Option<Duration> {
     let findings = report.findings.iter().filter(|finding| !is_outage(finding));
     let of_bug = findings.filter(|finding| case.shows.is_empty() || case.shows.contains(&finding.class));
     // A cluster that never recovers is a violation without an anomaly.
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_of_each_bug_are_those_of_a_run() {
+    fn each_bug_has_valid_run_flags() {
         for case in Case::built_in() {
             RunConfig::parse_words(case.words()).unwrap_or_else(|error| panic!("{}: {error}", case.name));
         }

@@ -12,7 +12,7 @@ use tribunal_history::campaign::Failure;
 use tribunal_history::{AnomalyClass, FaultKind};
 
 use super::journal::SmallestTest;
-use crate::batch::plan::plain;
+use crate::batch::plan::sanitize_name;
 
 /// The last part of the ID of a symptom that has only one cause.
 pub(super) const ANY_FAULTS: &str = "all";
@@ -39,7 +39,7 @@ pub(super) fn occurrence_id(symptom: &str, faults: impl Iterator<Item = FaultKin
     format!(
         "{symptom}/{}.{}",
         classes.pad_using(1, |_| NO_FAULTS).join("-"),
-        plain(workload)
+        sanitize_name(workload)
     )
 }
 
@@ -248,7 +248,7 @@ mod tests {
     }
 
     /// Returns the index of the failure that each one of a run follows, after a test with the failure `earlier`.
-    fn clearer<const N: usize>(earlier: &str, ids: [&str; N]) -> [Option<usize>; N] {
+    fn cause_indices<const N: usize>(earlier: &str, ids: [&str; N]) -> [Option<usize>; N] {
         let mut failures = ids.map(|id| Failure {
             id: id.to_owned(),
             property: "x".to_owned(),
@@ -269,15 +269,15 @@ mod tests {
             "x/lost-write/kill.set",
             "x/lost-update/kill.set",
         ];
-        assert_eq!(clearer("x/stale-read/kill.set", ids), [None, Some(0), Some(0)]);
-        assert_eq!(clearer("x/stale-read/none.set", ids), [None, None, Some(1)]);
+        assert_eq!(cause_indices("x/stale-read/kill.set", ids), [None, Some(0), Some(0)]);
+        assert_eq!(cause_indices("x/stale-read/none.set", ids), [None, None, Some(1)]);
     }
 
     #[test]
     fn divergence_is_a_symptom_only_if_it_never_occurs_alone() {
         let ids = ["x/lost-write/kill.set", &format!("{DIVERGENCE}/kill.set")];
-        assert_eq!(clearer(ids[0], ids), [None, Some(0)]);
-        assert_eq!(clearer(ids[1], ids), [None, None]);
-        assert_eq!(clearer(&format!("{DIVERGENCE}/none.set"), ids), [Some(1), None]);
+        assert_eq!(cause_indices(ids[0], ids), [None, Some(0)]);
+        assert_eq!(cause_indices(ids[1], ids), [None, None]);
+        assert_eq!(cause_indices(&format!("{DIVERGENCE}/none.set"), ids), [Some(1), None]);
     }
 }

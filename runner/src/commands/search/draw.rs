@@ -10,8 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 use tribunal_world_process::DiskMode;
 
-use super::aim;
-use super::required::Exercised;
+use super::aimed_trigger;
+use super::requirements::Exercised;
 use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
 use crate::backend::Test;
 use crate::config::capabilities::Defaults;
@@ -207,7 +207,7 @@ impl SearchSpace {
                 Vec::new()
             }
             FaultChoice::OneTrigger => {
-                let aimed = aim::draw(&self.faults, self.knows_leader, round, rng);
+                let aimed = aimed_trigger::draw(&self.faults, self.knows_leader, round, rng);
                 config.trigger = vec![aimed.trigger];
                 let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
                 config.nemesis_interval.get_or_insert(Duration::from_millis(interval));

@@ -17,15 +17,15 @@ use super::cutoff::{Cutoff, TimeLimits};
 use super::draw::{DrawnTest, TestSettings, workload_of};
 use super::feedback::TestOrder;
 use super::journal::{Entry, Journal, SmallestTest, TestEntry};
-use super::observed::Observed;
-use super::perform::{self, Performed};
+use super::observations::TestObservations;
+use super::perform::{self, TestOutput};
 use super::reduce::{self, Reduction};
 use super::space::CRASH_TEST_TIME_MIN;
 use super::{Search, journal};
 use crate::batch::folder::RUNS_DIR;
 use crate::batch::record::{harness_error, remove_empty_case_dirs};
 use crate::batch::results::Results;
-use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::commands::crash::CrashSeries;
 use crate::execution::triggers::PointHistory;
 use crate::support::job_limit::JobLimit;
@@ -194,7 +194,7 @@ impl Search {
 
 impl TestSource for SearchSource<'_> {
     type Test = SearchTest;
-    type Output = anyhow::Result<Performed>;
+    type Output = anyhow::Result<TestOutput>;
     type Error = anyhow::Error;
 
     fn next(&mut self, time_left: Duration) -> anyhow::Result<Option<SearchTest>> {
@@ -249,20 +249,20 @@ impl TestSource for SearchSource<'_> {
         }
     }
 
-    fn finish(&mut self, ended: Ended<SearchTest, Self::Output>) -> anyhow::Result<Option<RunOutcome>> {
-        let Ended {
+    fn finish(&mut self, ended: FinishedTest<SearchTest, Self::Output>) -> anyhow::Result<Option<RunOutcome>> {
+        let FinishedTest {
             test: (drawn, reduction),
             output,
             took,
         } = ended;
-        let Performed {
+        let TestOutput {
             mut run,
             observed,
             dir,
             cut_off,
-        } = output.unwrap_or_else(|error| Performed {
+        } = output.unwrap_or_else(|error| TestOutput {
             run: harness_error(&format!("{error:#}")),
-            observed: Observed::default(),
+            observed: TestObservations::default(),
             dir: None,
             cut_off: None,
         });
@@ -384,7 +384,7 @@ impl SearchSource<'_> {
         }
     }
 
-    fn finish_crash_test(&mut self, case: usize, observed: &Observed) -> anyhow::Result<()> {
+    fn finish_crash_test(&mut self, case: usize, observed: &TestObservations) -> anyhow::Result<()> {
         self.obstacles = if observed.obstacle.is_some() {
             self.obstacles + 1
         } else {
@@ -457,7 +457,7 @@ impl SearchSource<'_> {
         drawn: &DrawnTest,
         run: &CampaignRun,
         failure: &Failure,
-        observed: &Observed,
+        observed: &TestObservations,
     ) -> anyhow::Result<bool> {
         let is_same = |id: &str| self.causes.is_same(id, &failure.id);
         let earlier: u32 = self
@@ -498,7 +498,7 @@ impl SearchSource<'_> {
         drawn: &DrawnTest,
         run: &CampaignRun,
         distinct: &[Failure],
-        mut observed: Observed,
+        mut observed: TestObservations,
     ) -> anyhow::Result<()> {
         self.results.append(run)?;
         self.tests += 1;
@@ -524,7 +524,13 @@ impl SearchSource<'_> {
         Ok(())
     }
 
-    fn example(&self, drawn: &DrawnTest, run: &CampaignRun, failure: &Failure, observed: &Observed) -> SmallestTest {
+    fn example(
+        &self,
+        drawn: &DrawnTest,
+        run: &CampaignRun,
+        failure: &Failure,
+        observed: &TestObservations,
+    ) -> SmallestTest {
         SmallestTest {
             failure: failure.id.clone(),
             run: FailingRun {

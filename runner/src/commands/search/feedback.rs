@@ -12,8 +12,8 @@ use super::Search;
 use super::causes::{DIVERGENCE, Occurrence};
 use super::draw::{DrawnTest, TestFeature, TestSettings};
 use super::journal::TestEntry;
-use super::known::KnownFailures;
-use super::required::Exercised;
+use super::known_failures::KnownFailures;
+use super::requirements::Exercised;
 use super::space::{FaultChoice, SearchSpace};
 use crate::batch::plan::runs;
 
@@ -99,7 +99,7 @@ impl TestOrder {
 
     /// Returns the strategy and the seed for a test of what a pass needs, if one is due. A search begins with such a
     /// test, so that it never does worse than a default run. Late in its budget, it makes up for unlucky draws.
-    fn broad_turn(&mut self, space: &SearchSpace, is_late: bool) -> Option<(usize, u64)> {
+    fn next_coverage_test(&mut self, space: &SearchSpace, is_late: bool) -> Option<(usize, u64)> {
         let has_gap = !space.required.missing_faults(&self.exercised).is_empty()
             || !space.required.missing_workloads(&self.exercised).is_empty();
         let limit = if is_late { BROAD_TESTS_MAX } else { 1 };
@@ -123,7 +123,7 @@ impl TestOrder {
     ) -> anyhow::Result<DrawnTest> {
         // If the broad test does not fit the user's settings, the drawn ones report why.
         let space = &search.space;
-        if let Some((case, seed)) = self.broad_turn(space, room < search.budget / 2)
+        if let Some((case, seed)) = self.next_coverage_test(space, room < search.budget / 2)
             && let Ok(test) = space.resolve(
                 case,
                 adjust(self.known.continuing(space.broad(case, seed, &self.exercised))),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_repeated_failure_always_needs_is_a_risk() {
+    fn failure_risk_includes_only_features_common_to_all_occurrences() {
         let mut risks = FailureRisks::default();
         let crash = ["no-crash".to_owned()];
         risks.add(&faults("kill pause"), &crash);

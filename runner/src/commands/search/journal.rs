@@ -12,7 +12,7 @@ use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
 
 use super::draw::TestFeature;
-use super::required::Requirements;
+use super::requirements::Requirements;
 use crate::batch::folder::{FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside, truncate_torn_line};
 use crate::batch::resume::JOURNAL_FILE as FILE;
 

@@ -8,14 +8,14 @@
 //!
 //! | Modules | Job |
 //! |---|---|
-//! | `space`, `required` | what the system allows, and what a pass needs |
-//! | `draw`, `aim` | make a test from a seed |
-//! | `feedback`, `known` | choose the next test, and step around known failures |
-//! | `execute`, `perform`, `cutoff`, `observed` | run the tests within the budget |
+//! | `space`, `requirements` | what the system allows, and what a pass needs |
+//! | `draw`, `aimed_trigger` | make a test from a seed |
+//! | `feedback`, `known_failures` | choose the next test, and step around known failures |
+//! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
 //! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
 //! | `journal`, `summary`, `grid` | what a campaign's files and pages have no field for |
 
-mod aim;
+mod aimed_trigger;
 mod causes;
 mod cutoff;
 mod draw;
@@ -24,11 +24,11 @@ mod feedback;
 mod fingerprint;
 mod grid;
 pub(crate) mod journal;
-mod known;
-mod observed;
+mod known_failures;
+mod observations;
 mod perform;
 mod reduce;
-mod required;
+mod requirements;
 mod space;
 pub(crate) mod summary;
 

@@ -11,7 +11,7 @@ use tribunal_history::{Outcome, PropertyClass};
 use super::cutoff::Cutoff;
 use super::draw::DrawnTest;
 use super::fingerprint;
-use super::observed::Observed;
+use super::observations::TestObservations;
 use crate::backend::Test;
 use crate::batch::record::run_record;
 use crate::commands::crash::{self, CrashSeries};
@@ -22,9 +22,9 @@ use crate::verdict::BuiltIn;
 use crate::verdict::outcome::ExitPolicy;
 
 /// A test that has ended.
-pub(super) struct Performed {
+pub(super) struct TestOutput {
     pub run: CampaignRun,
-    pub observed: Observed,
+    pub observed: TestObservations,
     pub dir: Option<PathBuf>,
     /// The reason why the search has interrupted it, if it has.
     pub cut_off: Option<&'static str>,
@@ -35,14 +35,14 @@ pub(super) fn live_test(
     drawn: &DrawnTest,
     points: Option<&PointHistory>,
     cutoff: &Arc<Cutoff>,
-) -> anyhow::Result<Performed> {
+) -> anyhow::Result<TestOutput> {
     let test = Test {
         crash_points: points.cloned(),
         ..drawn.test.clone()
     };
     let (report, dir) = block_on(test.run_processes(&ExitPolicy::default(), &**cutoff, cutoff.interruption()))?;
-    Ok(Performed {
-        observed: Observed::read(drawn, &report, &dir),
+    Ok(TestOutput {
+        observed: TestObservations::read(drawn, &report, &dir),
         run: CampaignRun {
             failures: fingerprint::failures(&report),
             ..run_record(&test, report, None)
@@ -56,7 +56,7 @@ pub(super) fn crash_test(
     drawn: &DrawnTest,
     series: &Arc<CrashSeries>,
     cutoff: &Arc<Cutoff>,
-) -> anyhow::Result<Performed> {
+) -> anyhow::Result<TestOutput> {
     let policy = ExitPolicy::default();
     let (report, dir, kinds) = block_on(crash::run(
         &drawn.test,
@@ -66,7 +66,7 @@ pub(super) fn crash_test(
         cutoff.interruption(),
     ))?;
 
-    let mut observed = Observed::read(drawn, &report, &dir);
+    let mut observed = TestObservations::read(drawn, &report, &dir);
     let failures = fingerprint::crash_test_failures(&report, &kinds);
     for (number, failure) in (1..)
         .zip(&failures)
@@ -96,7 +96,7 @@ pub(super) fn crash_test(
     // Its coverage is only a part of that of the series.
     run.properties
         .retain(|property| property.class == PropertyClass::Safety);
-    Ok(Performed {
+    Ok(TestOutput {
         run,
         observed,
         dir: Some(dir),

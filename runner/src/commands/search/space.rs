@@ -12,9 +12,9 @@ use tribunal_nemesis::Script;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
-use super::required::Requirements;
+use super::requirements::Requirements;
 use crate::backend::{Backend, Test};
-use crate::batch::plan::plain;
+use crate::batch::plan::sanitize_name;
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{STALL, TOUR};
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
@@ -359,7 +359,7 @@ impl SearchSpace {
     }
 
     fn add(&mut self, name: &str, weight: u32, faults: FaultChoice) {
-        let mut name = plain(name);
+        let mut name = sanitize_name(name);
         while self.strategies.iter().any(|other| other.name == name) {
             name.push('_');
         }

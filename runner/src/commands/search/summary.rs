@@ -13,8 +13,8 @@ use super::causes::{Causes, Occurrence};
 use super::draw::{TestFeature, workload_of};
 use super::grid;
 use super::journal::{Entry, SmallestTest};
-use super::observed::leaves_workload_untested;
-use super::required::{Exercised, Requirements};
+use super::observations::leaves_workload_untested;
+use super::requirements::{Exercised, Requirements};
 use crate::batch::matching::is_lost_write;
 use crate::batch::results::OwnCoverage;
 use crate::support::counted;
@@ -163,13 +163,13 @@ impl SearchSummary {
     }
 
     /// Returns the names of the features of one kind that could have been drawn, and never took effect.
-    fn unreached(&self, kind: &str) -> Vec<String> {
+    fn unexercised_features(&self, kind: &str) -> Vec<String> {
         let missed = self
             .possible
             .iter()
             .filter(|feature| !self.exercised.contains_key(feature));
         missed
-            .map(name)
+            .map(feature_kind_and_name)
             .filter(|(other, _)| *other == kind)
             .map(|(_, name)| name)
             .collect()
@@ -217,13 +217,13 @@ impl OwnCoverage for SearchSummary {
 
     fn properties(&self) -> Vec<Property> {
         let required = self.required.clone().unwrap_or_default();
-        let mut workloads = required.of_workloads(&self.exercised, &self.unreached("workloads"));
+        let mut workloads = required.of_workloads(&self.exercised, &self.unexercised_features("workloads"));
         if let Some(reason) = self.unexercised.as_ref().filter(|_| workloads.verdict == Outcome::Fail) {
             workloads.detail += &format!(", or fix the cause: {reason}");
         }
 
         let mut properties = vec![self.enough_tests(), workloads];
-        properties.extend(required.of_faults(&self.exercised, &self.unreached("faults")));
+        properties.extend(required.of_faults(&self.exercised, &self.unexercised_features("faults")));
         properties.extend(required.of_options());
         properties.extend(required.of_crash_tests(&self.exercised, self.obstacle.as_deref()));
         properties.extend_from_slice(&self.properties);
@@ -232,7 +232,7 @@ impl OwnCoverage for SearchSummary {
     }
 
     fn untested_faults(&self) -> String {
-        match self.unreached("faults") {
+        match self.unexercised_features("faults") {
             names if names.len() > NAMED_MAX => format!("{} kinds of faults", names.len()),
             names => names.join(", "),
         }
@@ -354,7 +354,7 @@ fn describe(smallest: &SmallestTest) -> Vec<String> {
 }
 
 /// Returns the kind of a feature, and its name.
-fn name(feature: &TestFeature) -> (&'static str, String) {
+fn feature_kind_and_name(feature: &TestFeature) -> (&'static str, String) {
     match feature {
         TestFeature::Workload(name) => ("workloads", name.clone()),
         TestFeature::Fault(name) => ("faults", name.clone()),
@@ -368,7 +368,7 @@ fn name(feature: &TestFeature) -> (&'static str, String) {
 
 /// Returns a line for each kind of feature. The features are sorted, and each has a suffix.
 fn by_kind<'a>(features: impl Iterator<Item = (&'a TestFeature, String)>) -> Vec<String> {
-    let named = features.map(|(feature, suffix)| (name(feature), suffix));
+    let named = features.map(|(feature, suffix)| (feature_kind_and_name(feature), suffix));
     let kinds = named.chunk_by(|((kind, _), _)| *kind);
     let lines = kinds
         .into_iter()
@@ -387,7 +387,7 @@ mod tests {
 
     /// Returns the properties of a search of registers in which these faults took effect. The user's trigger fired in
     /// each test as often as `firings` says.
-    fn searched(flags: &[&str], faults: &str, firings: &[u64]) -> Vec<Property> {
+    fn search_properties(flags: &[&str], faults: &str, firings: &[u64]) -> Vec<Property> {
         let spec = resolved(flags, |_| {}).expect("valid flags");
         let kinds = [
             FaultKind::Kill,
@@ -426,7 +426,7 @@ mod tests {
             (&[], main, [0, 0], 3),
             (&["--allow-untested=triggers"], main, [0, 0], 0),
         ] {
-            let properties = searched(flags, faults, &firings);
+            let properties = search_properties(flags, faults, &firings);
             assert_eq!(
                 exit_code(outcome(&properties, false)),
                 expected,
@@ -434,7 +434,10 @@ mod tests {
             );
         }
 
-        let cases = [searched(&[], main, &[1]), searched(&["--workload=lock"], main, &[])];
+        let cases = [
+            search_properties(&[], main, &[1]),
+            search_properties(&["--workload=lock"], main, &[]),
+        ];
         BuiltIn::EnoughTests.assert_both_sides(cases.clone().map(|all| all[0].clone()));
         BuiltIn::Workloads.assert_both_sides(cases.map(|all| all[1].clone()));
     }

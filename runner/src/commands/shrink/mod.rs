@@ -24,13 +24,13 @@ use tribunal_checker::minimise::smallest;
 use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Report, SimulatedPlan};
 use tribunal_world_simulation::swarm::calm;
 
-use self::cut::{random_part, vary_timing};
 use self::issued::{IssuedOperation, issued, kept};
+use self::random_subsets::{random_part, vary_timing};
 use crate::support::threads::{cores, find_first};
 
-mod cut;
 mod issued;
 pub mod processes;
+mod random_subsets;
 pub(crate) mod sequence;
 
 /// Sizes at which a run is small enough to be read; a larger one is worth many runs.
@@ -263,7 +263,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     /// Continues with the first of these plans that fails in the same way, and returns whether there is one. There are
     /// as many runs at a time as cores, and no plan after a failing one is started, so the result does not depend on
     /// which run ends first.
-    fn take_first(&mut self, plans: &[SimulatedPlan]) -> bool {
+    fn adopt_first_failing(&mut self, plans: &[SimulatedPlan]) -> bool {
         let is_over = AtomicBool::new(self.is_over);
         let found = find_first(plans, cores(), |plan| {
             if is_over.load(Ordering::Relaxed) {
@@ -289,7 +289,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     fn take(&mut self, plan: SimulatedPlan) -> Option<bool> {
         let mut plans = vec![plan; SEEDS];
         plans[1..].iter_mut().for_each(|plan| vary_timing(plan, &mut self.rng));
-        let is_taken = self.take_first(&plans);
+        let is_taken = self.adopt_first_failing(&plans);
         (!self.is_over).then_some(is_taken)
     }
 
@@ -315,7 +315,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
         short.kept = Some(kept(issued.iter().filter(|operation| issued_ms(operation) <= end_ms)));
         // Some failures depend on operations that are pending when the time is over.
         let long = ending_after(AFTER_FINDING_MS * 8);
-        self.take_first(&[short, long]);
+        self.adopt_first_failing(&[short, long]);
     }
 
     /// Continues with random parts of the run that fail, until there was none for long.
@@ -336,7 +336,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
             let mut cuts: Vec<SimulatedPlan> = (0..CUTS).map(|_| random_part(from, finding, &mut self.rng)).collect();
             cuts.retain(|cut| cost_of(cut) < cost(faults, operations));
             cuts.sort_by_key(cost_of);
-            if self.take_first(&cuts) {
+            if self.adopt_first_failing(&cuts) {
                 self.trim();
                 misses = 0;
             } else {
@@ -371,7 +371,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
                 ..self.now.plan.clone()
             };
             kept.iter().for_each(|copy| copy(&rough, &mut plan));
-            let is_taken = self.take_first(&[plan]);
+            let is_taken = self.adopt_first_failing(&[plan]);
             (!self.is_over).then_some(is_taken)
         });
     }

@@ -31,7 +31,7 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
     match seconds_needed(steps) {
         None => record.set_flag("nemesis", "none"),
         Some(seconds) => {
-            std::fs::write(&path, text(steps)).map_err(RunError::write(&path))?;
+            std::fs::write(&path, format_sequence(steps)).map_err(RunError::write(&path))?;
             record.set_flag("nemesis", &path.to_string_lossy());
             if triggers.is_empty() || seconds > spec.time_limit.as_secs() {
                 record.set_flag("time-limit", &format!("{seconds}s"));
@@ -65,7 +65,7 @@ pub(crate) fn restore(settings: &mut RunConfig, dir: &Path) -> Result<(), Record
     Ok(())
 }
 
-fn text(steps: &[Step]) -> String {
+fn format_sequence(steps: &[Step]) -> String {
     let mut lines = steps.iter().map(|step| {
         let name = fault_name(&step.fault);
         let target = target(&step.fault).filter(|_| !SequenceStep::new(name.to_owned()).has_fixed_target());

@@ -31,7 +31,7 @@ pub use self::slow_links::{SLOW_LINKS_HEADLINE, run_seed_with_slow_links};
 use self::totals::SeedSums;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;
-use crate::batch::{Batch, Ended, StopRule, TestSource};
+use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::config::settings::CoverageFlags;
 use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
@@ -192,7 +192,7 @@ impl TestSource for SeedSource<'_> {
         Ok(self.seeds.next())
     }
 
-    fn finish(&mut self, ended: Ended<u64, Self::Output>) -> Result<Option<RunOutcome>, Infallible> {
+    fn finish(&mut self, ended: FinishedTest<u64, Self::Output>) -> Result<Option<RunOutcome>, Infallible> {
         let (result, failing) = match ended.output {
             // A seed that was cut short proves nothing.
             Ok((result, _)) if result.outcome == RunOutcome::Interrupted => return Ok(Some(result.outcome)),

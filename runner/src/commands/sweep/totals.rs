@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_wins_and_one_seed_with_too_little_coverage_is_nothing() {
+    fn sweep_fails_on_violation_but_tolerates_one_low_coverage_seed() {
         let mut totals = Seeds::default();
         totals.add(Some(outcome(1, RunOutcome::InsufficientCoverage)), None);
         totals.add(Some(outcome(3, RunOutcome::Pass)), None);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_process_does_not_come_to_is_said_and_fails() {
+    fn result_not_reproduced_by_second_process_fails_sweep() {
         let mut totals = Seeds::default();
         totals.add(Some(outcome(2, RunOutcome::Violation)), Some(failing(2, Some(false))));
         let summary = totals.summary(false);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_never_took_effect_is_too_little() {
+    fn ineffective_fault_is_insufficient_coverage() {
         let mut totals = Seeds::default();
         let mut seed = outcome(1, RunOutcome::InsufficientCoverage);
         seed.faults.insert(FaultKind::Pause, [2, 0]);

@@ -67,7 +67,7 @@ impl CommandCheck {
     fn execute(&self, history: &History<'_>, earlier: Option<&Output>) -> Result<Output, String> {
         let operations = history.operations();
         let mut program = UserProgram::start("check", &self.command, &self.directory)?;
-        program.send(operations.iter().enumerate().flat_map(line).collect());
+        program.send(operations.iter().enumerate().flat_map(encode_operation).collect());
         program.close_input();
         let deadline = Instant::now() + history.options().time.unwrap_or(TIME_LIMIT);
         let mut findings = BTreeSet::new();
@@ -140,7 +140,7 @@ impl Check for CommandCheck {
 
 /// Returns an operation as a line of the command's input. `start` and `end` are positions in the history's total order,
 /// which decides what happened before what. An indeterminate operation has no `end`: it may take effect at any time.
-fn line((id, operation): (usize, &Operation)) -> Vec<u8> {
+fn encode_operation((id, operation): (usize, &Operation)) -> Vec<u8> {
     let (outcome, is_over) = match operation.ending {
         Ending::Ok => ("ok", true),
         Ending::Fail => ("fail", true),

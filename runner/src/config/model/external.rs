@@ -114,7 +114,7 @@ impl ExternalModel {
         };
         let hello = process.hello.clone();
         cache.process = Some(process);
-        let (remote, mut calls) = Remote::new(cache, &hello, &operations)?;
+        let (remote, mut calls) = RemoteModel::new(cache, &hello, &operations)?;
         let history = model::History::parse(events.to_vec(), |_| calls.next())?;
 
         let time_left = || remote.cache().time_left();
@@ -206,7 +206,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The model process during one check.
 #[derive(Clone)]
-struct Remote(Arc<RemoteState>);
+struct RemoteModel(Arc<RemoteState>);
 
 struct RemoteState {
     cache: Mutex<Cache>,
@@ -251,7 +251,7 @@ impl Hash for Op {
 
 type Calls = std::vec::IntoIter<(Op, Option<Interned>)>;
 
-impl Remote {
+impl RemoteModel {
     /// Returns the model, and each of `operations` in its terms.
     fn new(mut cache: Cache, hello: &Hello, operations: &[Operation]) -> Result<(Self, Calls), ParseOperation> {
         let keys = keys(operations, hello.partition.as_deref())?;
@@ -303,7 +303,7 @@ impl Remote {
         cache.stop.clone()
     }
 
-    fn question(&self, state: &Interned, op: &Op, output: Option<&Interned>) -> Step {
+    fn step_query(&self, state: &Interned, op: &Op, output: Option<&Interned>) -> Step {
         Step {
             state: state.clone(),
             operation: op.text.clone(),
@@ -340,7 +340,7 @@ fn label(function: &str, input: &Value) -> String {
     }
 }
 
-impl Model for Remote {
+impl Model for RemoteModel {
     type State = Interned;
     type Op = Op;
     type Ret = Interned;
@@ -359,7 +359,7 @@ impl Model for Remote {
     }
 
     fn outcomes(&self, state: &Interned, op: &Op, output: Option<&Interned>, all: &mut Vec<(Interned, Interned)>) {
-        let step = self.question(state, op, output);
+        let step = self.step_query(state, op, output);
         let mut cache = self.cache();
         if let Some(outcomes) = cache.get(&step) {
             return all.extend_from_slice(outcomes);
@@ -369,7 +369,7 @@ impl Model for Remote {
             .iter()
             .take(2 * NEIGHBORS + 1);
         let near = near.filter(|other| !other.is_failed && other.key == recorded[op.index].key);
-        let near = near.map(|other| self.question(state, &other.op, other.output.as_ref()));
+        let near = near.map(|other| self.step_query(state, &other.op, other.output.as_ref()));
         cache.fetch(std::iter::once(step.clone()).chain(near));
         match cache.get(&step) {
             Some(outcomes) => all.extend_from_slice(outcomes),
@@ -397,6 +397,6 @@ impl Model for Remote {
     fn prefetch(&self, steps: &mut dyn Iterator<Item = (&Interned, &Op)>) {
         let output = |op: &Op| self.0.recorded[op.index].output.as_ref();
         self.cache()
-            .fetch(steps.map(|(state, op)| self.question(state, op, output(op))));
+            .fetch(steps.map(|(state, op)| self.step_query(state, op, output(op))));
     }
 }

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_time_for_a_pause_says_so() {
+    fn reports_run_too_short_for_pause() {
         let drawn = schedule(7, 3, Duration::from_secs(3), Duration::from_secs(2));
         assert_eq!((drawn.steps, drawn.not_tried), (Vec::new(), vec![FaultKind::Pause]));
     }

@@ -172,7 +172,10 @@ impl NemesisTables {
                     true => "none".to_owned(),
                     false => names.join(","),
                 }),
-                overlap: nemesis.overlap.map(|most| within(&most, 1..=OVERLAP_MAX)).transpose()?,
+                overlap: nemesis
+                    .overlap
+                    .map(|most| check_range(&most, 1..=OVERLAP_MAX))
+                    .transpose()?,
                 exclusions: exclusions.collect::<Result<_, _>>()?,
                 triggers: nemesis
                     .triggers
@@ -348,13 +351,17 @@ impl StepTable {
             }
         }
         if let Some(percent) = &self.percent {
-            all.push(("percent", percent.span(), Parameter::Percent(within(percent, 0..=100)?)));
+            all.push((
+                "percent",
+                percent.span(),
+                Parameter::Percent(check_range(percent, 0..=100)?),
+            ));
         }
         if let Some(rate) = &self.bandwidth {
             all.push((
                 "bandwidth",
                 rate.span(),
-                Parameter::Bandwidth(within(rate, 1..=1 << 40)?),
+                Parameter::Bandwidth(check_range(rate, 1..=1 << 40)?),
             ));
         }
         Ok(all)
@@ -365,7 +372,7 @@ fn value<T, E: ToString>(text: &Spanned<String>, parser: impl Fn(&str) -> Result
     parser(text.get_ref()).map_err(|error| (text.span(), error.to_string()))
 }
 
-fn within<T: Copy + PartialOrd + std::fmt::Display>(
+fn check_range<T: Copy + PartialOrd + std::fmt::Display>(
     number: &Spanned<T>,
     range: RangeInclusive<T>,
 ) -> Result<T, SpannedError> {

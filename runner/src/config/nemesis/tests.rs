@@ -62,7 +62,7 @@ fn the_file_adds_its_faults_and_its_exclusions() {
 }
 
 #[test]
-fn each_mistake_has_its_place_and_its_remedy() {
+fn sequence_errors_have_position_and_fix() {
     for (from, to, expected) in [
         (
             "\"kill\"",
@@ -103,7 +103,7 @@ fn each_mistake_has_its_place_and_its_remedy() {
 }
 
 #[test]
-fn a_damaged_sequence_is_an_error_or_can_be_drawn() {
+fn corrupt_sequence_is_rejected_or_yields_schedule() {
     let pieces = [
         "",
         "0",

@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn triggers_are_printed_as_they_are_written() {
+    fn trigger_syntax_round_trips() {
         for text in [
             "kill before rename *.snap",
             "kill all for 1s500ms delay 5ms once after 12th sync wal/*",
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_remedy() {
+    fn syntax_errors_suggest_fix() {
         for (text, remedy) in [
             ("before sync", "expected kill, pause"),
             ("wipes on restart", "isolate, wipe or another fault at the start"),

@@ -94,12 +94,15 @@ pub(crate) fn resolve(
     let config = &request.config;
     let defaults = &capabilities.defaults;
     require_features(config, &capabilities)?;
+
+    // Without `--workload`, a planted bug selects the workload that exposes it.
     let name = config
         .workload
         .as_deref()
         .or_else(|| crate::config::planted::workload(&config.defect));
     let workload = registry.workloads().get(name.unwrap_or(DEFAULT_WORKLOAD))?;
     let profile = workload.profile();
+
     let cluster = ClusterSpec {
         nodes: config.nodes.unwrap_or(defaults.nodes),
         heartbeat: config.heartbeat_interval.unwrap_or(defaults.heartbeat),
@@ -112,8 +115,9 @@ pub(crate) fn resolve(
         cluster.election_timeout >= cluster.heartbeat * 5,
         "--election-timeout must be at least five times --heartbeat-interval"
     );
+
     let clients = ClientSpec {
-        factory: client(&request, &capabilities, &*workload, registry)?,
+        factory: select_client(&request, &capabilities, &*workload, registry)?,
         count: config
             .concurrency
             .unwrap_or(defaults.concurrency)
@@ -131,10 +135,12 @@ pub(crate) fn resolve(
         "--delete-share needs the workload register and etcd's API"
     );
     let time_limit = config.time_limit.unwrap_or(defaults.time_limit);
+
     // By default, a pass needs ten successful operations a second, or a quarter of the rate if that is lower.
     let slowdown = profile.slowdown * f64::from(capabilities.system.slowdown);
-    let ok_default = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / slowdown;
-    let (specification, consistency) = guarantee(config, &capabilities.system, &*clients.workload)?;
+    let default_ok_min = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / slowdown;
+
+    let (specification, consistency) = resolve_guarantee(config, &capabilities.system, &*clients.workload)?;
     let checks = CheckSpec {
         history: history_checks(&request, clients.workload.name(), specification, registry)?,
         extensions: request.extensions.clone(),
@@ -147,8 +153,9 @@ pub(crate) fn resolve(
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
         stops_at_crash: config.ends_at_crash || config.fail_fast && !request.selection.outlasts_crashes,
-        ok_min: config.min_ok.unwrap_or((ok_default as u64).max(1)),
+        ok_min: config.min_ok.unwrap_or((default_ok_min as u64).max(1)),
     };
+
     let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {
         request: OptionalRequest::PrivateNetwork,
         reason,
@@ -163,7 +170,7 @@ pub(crate) fn resolve(
         system: capabilities.system.clone(),
         seed: request.seed,
         time_limit,
-        record: record(&request, &capabilities, clients.workload.name(), &profile),
+        record: run_record(&request, &capabilities, clients.workload.name(), &profile),
         cluster,
         clients,
         nemesis: NemesisSpec::new(registry.faults().clone(), [].into()),
@@ -175,6 +182,9 @@ pub(crate) fn resolve(
         },
         unavailable: Vec::from_iter(fallback),
     };
+
+    // The order matters: each step reads what the earlier ones wrote into `spec`. For example, `--max-outage` sets the
+    // default interval between faults, and pile-ups depend on the faults and the triggers.
     prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
@@ -182,6 +192,7 @@ pub(crate) fn resolve(
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
     spec.clients.pile_ups = pile_ups(&spec);
+
     record_resolved_defaults(&mut spec, defaults);
     if request.selection.is_generated {
         spec.omit_ignored_flags();
@@ -193,6 +204,7 @@ fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::R
     if !spec.config.final_restart {
         return Ok(());
     }
+
     ensure!(
         capabilities.faults.contains(&FaultKind::Kill) && !spec.system.has_virtual_time && !spec.config.crash_test,
         "--final-restart needs a live run on nodes that Tribunal can kill; leave it out"
@@ -221,6 +233,7 @@ fn pile_ups(spec: &RunSpec) -> PileUpSpec {
         .map(|trigger| trigger.fault.kind());
     let has_pauses = triggered.chain(spec.nemesis.kinds.clone()).contains(&FaultKind::Pause);
     let can_read_stale = has_pauses && spec.cluster.nodes > 1 && !spec.checks.allows_stale_reads();
+
     PileUpSpec {
         racers: if can_race { RACERS } else { 0 },
         readers: if can_read_stale { spec.cluster.nodes.into() } else { 0 },
@@ -232,15 +245,18 @@ fn prepare_availability_check(spec: &mut RunSpec) -> anyhow::Result<()> {
     let Some(limit) = spec.config.max_outage else {
         return Ok(());
     };
+
     ensure!(
         spec.config.load != Some(LoadShape::Bursts),
         "the pauses between bursts would count as outages; remove --load or --max-outage"
     );
+
     let rate_min = (OPERATIONS_PER_OUTAGE_MIN / limit.as_secs_f64()).ceil();
     ensure!(
         spec.clients.rate >= rate_min,
         "at this rate, the gaps between writes would count as outages; use --rate {rate_min} or more, or raise --max-outage"
     );
+
     // A fault lasts for at least half of the interval.
     let interval = (limit + Duration::from_secs(1)) * 2;
     spec.config.nemesis_interval.get_or_insert(interval);
@@ -253,6 +269,7 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
     if defaults.depend_on_seed {
         return;
     }
+
     let config = &spec.config;
     let flags = &mut spec.record.flags;
     if config.nemesis.is_none() && defaults.default_faults_within.is_some() {
@@ -263,6 +280,7 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
             names.pad_using(1, |_| "none".to_owned()).join(","),
         );
     }
+
     let optional = [
         (Gap::Faults, config.nemesis.is_none()),
         (Gap::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
@@ -286,6 +304,7 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
         (Feature::Lie, config.lie.is_some()),
         (Feature::FailFast, config.fail_fast),
     ];
+
     let system = &capabilities.system;
     ensure!(
         config.etcd_flag.is_empty() || system.takes_etcd_flags(),
@@ -300,6 +319,7 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
         config.crash_state.is_none() || config.crash_test,
         "--crash-state needs the settings of its crash test; pass the directory to `tribunal rerun`"
     );
+
     if config.isolation.is_some() {
         let client = capabilities.system.built_in_client.as_ref();
         ensure!(
@@ -311,6 +331,7 @@ fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::
             "only `tribunal run` accepts `--isolation all`; name one level"
         );
     }
+
     let mut requested = features.into_iter().filter(|(_, is_requested)| *is_requested);
     requested.try_for_each(|(feature, _)| capabilities.require(feature))
 }
@@ -320,7 +341,7 @@ fn requests_volatile_disk(config: &RunConfig) -> bool {
 }
 
 /// Returns the kind of client, if it can run the workload.
-fn client(
+fn select_client(
     request: &Request<'_>,
     capabilities: &Capabilities,
     workload: &dyn Workload,
@@ -332,6 +353,7 @@ fn client(
     let client = registry
         .clients()
         .get(custom.unwrap_or(SystemClient::name_for(system.protocol)))?;
+
     if let Some(name) = custom {
         let supported = capabilities.require(Feature::CustomParts);
         supported.map_err(|lack| anyhow!("the client {name} {lack}"))?;
@@ -361,6 +383,7 @@ fn client(
             );
         }
     }
+
     match client.protocol() {
         protocol if workload.supports(protocol) => Ok(client),
         Protocol::Etcd => bail!(
@@ -383,12 +406,14 @@ fn history_checks(
         checks.is_empty() || !specification.is_some_and(convergence::is_eventual),
         "your model of {name} cannot be checked for eventual consistency; remove one of them"
     );
+
     let own = specification.filter(|_| checks.is_empty());
     let selected = request.selection.checks.iter().map(String::as_str);
     for check in own.into_iter().chain(selected).unique() {
         checks.push(registry.checks().get(check)?);
     }
     checks.extend(request.extensions.checks(name));
+
     ensure!(
         !checks.is_empty(),
         "nothing checks the workload {name}; give it a model or a check"
@@ -397,7 +422,7 @@ fn history_checks(
 }
 
 /// Returns the specification and the model for what the flag or else the system guarantees. No model means the strongest.
-fn guarantee<'a>(
+fn resolve_guarantee<'a>(
     config: &RunConfig,
     system: &SystemTraits,
     workload: &'a dyn Workload,
@@ -409,6 +434,7 @@ fn guarantee<'a>(
         (None, Some(name)) => (format!("guarantees.{workload}"), name),
         (None, None) => return Ok((own, None)),
     };
+
     if name == convergence::EVENTUAL {
         let eventual = own.and_then(convergence::eventual_specification);
         ensure!(
@@ -417,6 +443,7 @@ fn guarantee<'a>(
         );
         return Ok((eventual, None));
     }
+
     let model = consistency(name).map_err(|error| anyhow!("{source}: {error}"))?;
     Ok((own, Some(model)))
 }
@@ -427,13 +454,15 @@ fn fault_list<'a>(config: &'a RunConfig, defaults: &Defaults, profile: &Profile)
     config.nemesis.as_deref().or(of_workload).unwrap_or(defaults.nemesis)
 }
 
-fn record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, profile: &Profile) -> RunRecord {
+fn run_record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, profile: &Profile) -> RunRecord {
     let defaults = &capabilities.defaults;
     let mut config = with_defaults(request.config.with_seed(request.seed), defaults, profile);
     config.workload = Some(workload.to_owned());
-    let usual = with_defaults(RunConfig::default(), defaults, &Profile::default()).flags();
+
+    let default_flags = with_defaults(RunConfig::default(), defaults, &Profile::default()).flags();
     let mut changed_flags = config.flags();
-    changed_flags.retain(|flag, value| usual.get(flag) != Some(value));
+    changed_flags.retain(|flag, value| default_flags.get(flag) != Some(value));
+
     // A repetition must get the same network, even on a machine where `auto` would choose another one.
     config.network = capabilities.network;
     RunRecord {
@@ -456,6 +485,7 @@ fn with_defaults(mut config: RunConfig, defaults: &Defaults, profile: &Profile) 
     config.op_timeout.get_or_insert(defaults.op_timeout);
     config.liveness_bound.get_or_insert(DEFAULT_LIVENESS_BOUND);
     config.disk = config.disk.or(defaults.disk.map(str::to_owned));
+
     if !defaults.depend_on_seed {
         config.nodes.get_or_insert(defaults.nodes);
         config.keys.get_or_insert(defaults.keys);

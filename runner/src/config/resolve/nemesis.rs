@@ -58,7 +58,7 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     let is_listed = |kind: &FaultKind| is_all || built_in.split(',').any(|name| kind.selectors().contains(&name));
     let missing = capabilities.missing_faults.iter();
     for (kind, reason) in missing.filter(|(kind, _)| is_listed(kind) && is_wanted(kind)) {
-        spec.do_without(OptionalRequest::Fault(*kind), reason);
+        spec.mark_unavailable(OptionalRequest::Fault(*kind), reason);
     }
     // In a simulation, the seed chooses among the faults.
     if !capabilities.defaults.depend_on_seed {
@@ -103,7 +103,7 @@ fn fault_requests<'a>(names: impl Iterator<Item = &'a str>, possible: &BTreeSet<
 }
 
 impl RunSpec {
-    pub(super) fn do_without(&mut self, request: OptionalRequest, reason: &str) {
+    pub(super) fn mark_unavailable(&mut self, request: OptionalRequest, reason: &str) {
         let reason = reason.to_owned();
         self.unavailable.push(Unavailable { request, reason });
     }
@@ -216,11 +216,11 @@ pub(super) fn choose_disks(
         "this machine does not support volatile disks or disk faults: {reason}"
     );
     if is_preferred {
-        spec.do_without(OptionalRequest::VolatileDisk, reason);
+        spec.mark_unavailable(OptionalRequest::VolatileDisk, reason);
     }
     for kind in disk_faults {
         spec.nemesis.kinds.remove(&kind);
-        spec.do_without(OptionalRequest::Fault(kind), reason);
+        spec.mark_unavailable(OptionalRequest::Fault(kind), reason);
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ fn unavailable(spec: &RunSpec) -> Vec<OptionalRequest> {
 }
 
 #[test]
-fn a_run_lists_what_it_does_without() {
+fn run_lists_unavailable_features() {
     let spec = resolved(&["--trigger=crash-points"], |capabilities| {
         without_fuse(capabilities);
         capabilities.defaults.prefers_volatile_disk = true;
@@ -133,7 +133,7 @@ fn the_command_that_repeats_a_run_has_only_the_flags_that_it_needs() {
 }
 
 #[test]
-fn faults_adapt_unless_the_user_sets_their_times_and_a_repetition_does_the_same() {
+fn fault_timing_is_adaptive_unless_set_also_in_rerun() {
     let named = |flags: &[&str]| {
         let spec = resolved(flags, |capabilities| capabilities.system.leadership = Leadership::Named);
         spec.expect("valid flags")

@@ -50,7 +50,7 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
         match probe.obstacle() {
             None => set.needs_disks = true,
             Some(reason) if needs_files => bail!("a trigger on a file operation needs FUSE: {reason}"),
-            Some(reason) => spec.do_without(OptionalRequest::FileEvents, reason),
+            Some(reason) => spec.mark_unavailable(OptionalRequest::FileEvents, reason),
         }
     }
     spec.nemesis.triggers = set;

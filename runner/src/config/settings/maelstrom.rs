@@ -44,7 +44,7 @@ pub struct MaelstromSettings {
     #[arg(long, default_value = "0", value_parser = milliseconds, value_name = "MILLIS")]
     latency: Duration,
     /// Distribution of the latencies
-    #[arg(long, default_value = "constant", value_parser = one_of(&Distribution::ALL, |one| one.name().into()), value_name = "TYPE")]
+    #[arg(long, default_value = "constant", value_parser = choice_parser(&Distribution::ALL, |one| one.name().into()), value_name = "TYPE")]
     latency_dist: Distribution,
     /// Percentage of messages that are lost, except those to and from clients
     #[arg(long, default_value = "0", value_parser = percent, value_name = "PERCENT")]
@@ -74,7 +74,7 @@ pub struct MaelstromSettings {
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     pub(crate) max_writes_per_key: u32,
     /// Topology that the broadcast workload suggests to the nodes
-    #[arg(long, default_value = "grid", value_parser = one_of(&Topology::ALL, |one| one.name().into()), value_name = "TYPE")]
+    #[arg(long, default_value = "grid", value_parser = choice_parser(&Topology::ALL, |one| one.name().into()), value_name = "TYPE")]
     topology: Topology,
     /// Print the standard error of the nodes
     #[arg(long)]
@@ -135,11 +135,14 @@ impl MaelstromSettings {
 
 /// Parses the name of a workload.
 pub fn workload() -> impl TypedValueParser<Value = Kind> {
-    one_of(&Kind::ALL, |kind| PossibleValue::new(kind.name()).help(kind.about()))
+    choice_parser(&Kind::ALL, |kind| PossibleValue::new(kind.name()).help(kind.about()))
 }
 
 /// Parses the name of one of `all`, and lists the names in the help.
-fn one_of<T: Copy + Send + Sync>(all: &'static [T], named: fn(T) -> PossibleValue) -> impl TypedValueParser<Value = T> {
+fn choice_parser<T: Copy + Send + Sync>(
+    all: &'static [T],
+    named: fn(T) -> PossibleValue,
+) -> impl TypedValueParser<Value = T> {
     PossibleValuesParser::new(all.iter().copied().map(named)).try_map(move |name| {
         let found = all.iter().copied().find(|one| named(*one).get_name() == name);
         found.ok_or("unknown name")
@@ -167,31 +170,44 @@ fn find_program(program: &Path) -> anyhow::Result<PathBuf> {
     std::path::absolute(&file).with_context(|| format!("--bin: cannot resolve the path {}", program.display()))
 }
 
-fn milliseconds(text: &str) -> Result<Duration, String> {
+/// A numeric flag that is malformed or out of range.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum InvalidNumber {
+    #[error("expected milliseconds such as 100")]
+    Milliseconds,
+    #[error("expected a rate from 0 to 1000000 operations per second")]
+    Rate,
+    #[error("expected a number from 0 to 100")]
+    Percent,
+    #[error("expected `total` or a number from 0 to 1")]
+    Availability,
+}
+
+fn milliseconds(text: &str) -> Result<Duration, InvalidNumber> {
     let number = text.strip_suffix("ms").unwrap_or(text).parse::<f64>().ok();
     let time = number.and_then(|number| Duration::try_from_secs_f64(number / 1_000.0).ok());
-    time.ok_or_else(|| "expected milliseconds such as 100".to_owned())
+    time.ok_or(InvalidNumber::Milliseconds)
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn rate(text: &str) -> Result<f64, InvalidNumber> {
     match text.parse::<f64>() {
         Ok(rate) if (0.0..=1_000_000.0).contains(&rate) => Ok(rate),
-        _ => Err("expected a rate from 0 to 1000000 operations per second".to_owned()),
+        _ => Err(InvalidNumber::Rate),
     }
 }
 
-fn percent(text: &str) -> Result<f64, String> {
+fn percent(text: &str) -> Result<f64, InvalidNumber> {
     match text.trim_end_matches('%').parse::<f64>() {
         Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(percent),
-        _ => Err("expected a number from 0 to 100".to_owned()),
+        _ => Err(InvalidNumber::Percent),
     }
 }
 
-fn availability(text: &str) -> Result<f64, String> {
+fn availability(text: &str) -> Result<f64, InvalidNumber> {
     match text.parse::<f64>() {
         _ if text == "total" => Ok(1.0),
         Ok(part) if (0.0..=1.0).contains(&part) => Ok(part),
-        _ => Err("expected `total` or a number from 0 to 1".to_owned()),
+        _ => Err(InvalidNumber::Availability),
     }
 }
 
@@ -210,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_found_and_what_is_none_is_named() {
+    fn finds_program_and_rejects_non_executables() {
         let found = |path: &str| find_program(Path::new(path)).map_err(|error| error.to_string());
         assert!(found("sh").expect("it is in PATH").is_absolute());
         assert!(

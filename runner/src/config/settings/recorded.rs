@@ -33,7 +33,9 @@ impl RunConfig {
         let flags = self.fields().into_iter();
         // Earlier releases, which may read this record, did not write the default world.
         let flags = flags.filter(|(flag, value)| flag != "world" || value != "process");
-        flags.filter_map(|(flag, value)| Some((flag, text(&value)?))).collect()
+        flags
+            .filter_map(|(flag, value)| Some((flag, format_flag_value(&value)?)))
+            .collect()
     }
 
     /// Parses the result of [`RunConfig::flags`].
@@ -163,7 +165,7 @@ pub(crate) fn is_switch(flag: &str) -> bool {
 }
 
 /// Formats a field as the value of its flag; `None` if the flag is not set.
-fn text(value: &Value) -> Option<String> {
+fn format_flag_value(value: &Value) -> Option<String> {
     match value {
         Value::Null | Value::Bool(false) => None,
         // An option of a system file, or a flag of etcd, may be a URL with a password.
@@ -174,7 +176,7 @@ fn text(value: &Value) -> Option<String> {
         // JSON would print a whole rate as `200.0`.
         Value::Number(number) if number.is_f64() => Some(number.as_f64()?.to_string()),
         Value::Bool(true) | Value::Number(_) => Some(value.to_string()),
-        Value::Array(items) => (!items.is_empty()).then(|| items.iter().filter_map(text).join(",")),
+        Value::Array(items) => (!items.is_empty()).then(|| items.iter().filter_map(format_flag_value).join(",")),
         Value::Object(_) => {
             let time: Duration = serde_json::from_value(value.clone()).ok()?;
             Some(humantime::format_duration(time).to_string().replace(' ', ""))

@@ -65,13 +65,13 @@ pub fn consistency(text: &str) -> Result<Consistency, String> {
 }
 
 /// Parses `all` or the name of an isolation level.
-pub(crate) fn isolation(text: &str) -> Result<String, String> {
+pub(crate) fn isolation(text: &str) -> Result<String, UnknownName> {
     match Isolation::named(text) {
         Some(level) => Ok(level.name().to_owned()),
         None if text == "all" => Ok(text.to_owned()),
         None => {
             let known = Isolation::ALL.map(Isolation::name).into_iter().chain(["all"]);
-            Err(UnknownName::new("isolation level", text, known).to_string())
+            Err(UnknownName::new("isolation level", text, known))
         }
     }
 }
@@ -155,18 +155,31 @@ pub fn rate(text: &str) -> Result<f64, String> {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected a number from 0 to 1, such as 0.9")]
+pub(super) struct InvalidShare;
+
 /// Parses a share of the operations.
-pub(super) fn share(text: &str) -> Result<f64, String> {
+pub(super) fn share(text: &str) -> Result<f64, InvalidShare> {
     let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
-    share.ok_or_else(|| "expected a number from 0 to 1, such as 0.9".to_owned())
+    share.ok_or(InvalidShare)
+}
+
+/// An invalid value of `--etcd-flag`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EtcdFlagError {
+    #[error("expected --NAME or --NAME=VALUE")]
+    Malformed,
+    #[error("Tribunal chooses the names, directories and addresses; to set them, write a system file")]
+    Reserved,
 }
 
 /// Parses a flag for etcd. Those that place a node or join it to the cluster would take it out of the run's control.
-pub(super) fn etcd_flag(text: &str) -> Result<String, String> {
+pub(super) fn etcd_flag(text: &str) -> Result<String, EtcdFlagError> {
     let name = text.split('=').next().unwrap_or_default().strip_prefix("--");
     let Some(name) = name.filter(|name| name.starts_with(|c: char| c.is_ascii_lowercase()) && !text.contains('\n'))
     else {
-        return Err("expected --NAME or --NAME=VALUE".to_owned());
+        return Err(EtcdFlagError::Malformed);
     };
     let is_reserved = ["name", "config-file", "log-outputs"].contains(&name)
         || ["-dir", "-urls"].iter().any(|end| name.ends_with(end))
@@ -174,9 +187,7 @@ pub(super) fn etcd_flag(text: &str) -> Result<String, String> {
             .iter()
             .any(|start| name.starts_with(start));
     match is_reserved {
-        true => {
-            Err("Tribunal chooses the names, directories and addresses; to set them, write a system file".to_owned())
-        }
+        true => Err(EtcdFlagError::Reserved),
         false => Ok(text.to_owned()),
     }
 }
@@ -259,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_and_wrong_ones_say_what_was_expected() {
+    fn parses_values_and_explains_invalid_ones() {
         assert_eq!(per_node("2n").map(|clients| clients.resolve(3)), Ok(6));
         assert_eq!(per_node("7").map(|clients| clients.resolve(3)), Ok(7));
         assert!(per_node("n").is_err() && per_node("0").is_err() && per_node("-1n").is_err());

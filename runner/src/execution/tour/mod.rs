@@ -16,7 +16,7 @@ use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_world_process::ClusterTarget;
 
-pub(crate) use self::steps::{Cast, TourStep};
+pub(crate) use self::steps::{ReplicaRoles, TourStep};
 use crate::config::spec::RunSpec;
 
 /// Interval between checks of a condition that a step waits for.

@@ -63,7 +63,7 @@ impl TourStep {
 }
 
 /// The parts that the replicas play in a step.
-pub(crate) struct Cast {
+pub(crate) struct ReplicaRoles {
     /// The leader, or any replica if none is known.
     leader: NodeId,
     knows_leader: bool,
@@ -73,7 +73,7 @@ pub(crate) struct Cast {
     peers: Vec<NodeId>,
 }
 
-impl Cast {
+impl ReplicaRoles {
     /// Gives the part of the late node to `node`.
     pub fn with_late(mut self, node: NodeId) -> Self {
         if let Some(peer) = self.peers.iter_mut().find(|peer| **peer == node) {
@@ -145,12 +145,12 @@ impl<H: TourHost> Tour<'_, H> {
             .collect()
     }
 
-    pub async fn cast(&mut self) -> Cast {
+    pub async fn cast(&mut self) -> ReplicaRoles {
         let leader = self.target.leader().await;
         let mut replicas = self.replicas.clone();
         replicas.shuffle(&mut self.rng);
         replicas.sort_by_key(|node| Some(*node) == leader);
-        Cast {
+        ReplicaRoles {
             leader: replicas[replicas.len() - 1],
             knows_leader: leader.is_some(),
             late: replicas[0],
@@ -159,7 +159,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Returns the node that a step is about.
-    pub fn subject(&self, step: &TourStep, cast: &Cast) -> Option<NodeId> {
+    pub fn subject(&self, step: &TourStep, cast: &ReplicaRoles) -> Option<NodeId> {
         match step {
             TourStep::Steady => None,
             TourStep::DeposedLeader => Some(cast.leader),
@@ -177,7 +177,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Returns true if the system promises to survive this fault on this node.
-    fn allows(&self, fault: &Fault, node: NodeId, cast: &Cast) -> bool {
+    fn allows(&self, fault: &Fault, node: NodeId, cast: &ReplicaRoles) -> bool {
         let spec = self.spec;
         let mut exclusions = spec
             .nemesis
@@ -190,7 +190,7 @@ impl<H: TourHost> Tour<'_, H> {
         is_possible && !is_excluded && self.target.may_hit(fault, node)
     }
 
-    pub async fn perform(&mut self, step: &TourStep, cast: &Cast) -> StepResult<H> {
+    pub async fn perform(&mut self, step: &TourStep, cast: &ReplicaRoles) -> StepResult<H> {
         let may_kill = self.replicas.iter().all(|node| self.allows(&KILL, *node, cast));
         let is_allowed = match step {
             TourStep::Steady | TourStep::Maintenance { .. } => true,
@@ -215,7 +215,7 @@ impl<H: TourHost> Tour<'_, H> {
         }
     }
 
-    async fn lag(&mut self, cast: &Cast, is_long: bool, is_partition: bool) -> StepResult<H> {
+    async fn lag(&mut self, cast: &ReplicaRoles, is_long: bool, is_partition: bool) -> StepResult<H> {
         self.host.avoid(cast.late);
         let left = match is_partition {
             true => self.host.start_fault(&ISOLATE, &[cast.late]).await,
@@ -248,7 +248,7 @@ impl<H: TourHost> Tour<'_, H> {
 
     /// Lets a node fall behind, and takes away so many others that nothing commits without it. If the rest of that quorum
     /// then leaves, it is the only node with the newest writes, and so has to lead.
-    async fn depend_on_late_node(&mut self, cast: &Cast, makes_it_lead: bool) -> StepResult<H> {
+    async fn depend_on_late_node(&mut self, cast: &ReplicaRoles, makes_it_lead: bool) -> StepResult<H> {
         let (leaving, staying) = cast.peers.split_at((self.replicas.len() - 1) / 2);
         self.host.kill(&[cast.late]).await?;
         let mut effect = require(self.host.write_without_some(SHORT_LAG).await?, NO_WRITES);
@@ -284,7 +284,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Isolates the leader while its clients write, which leaves it with entries that its successor overwrites.
-    async fn depose_leader(&mut self, cast: &Cast) -> StepResult<H> {
+    async fn depose_leader(&mut self, cast: &ReplicaRoles) -> StepResult<H> {
         self.host.start_writing(5 * SHORT_LAG);
         sleep(2 * POLL_INTERVAL).await;
         let isolated = self.host.start_fault(&ISOLATE, &[cast.leader]).await;
@@ -299,7 +299,7 @@ impl<H: TourHost> Tour<'_, H> {
             .and(require(is_deposed, "no other node took over")))
     }
 
-    async fn maintain(&mut self, cast: &Cast, command: &Fault, is_under_load: bool) -> StepResult<H> {
+    async fn maintain(&mut self, cast: &ReplicaRoles, command: &Fault, is_under_load: bool) -> StepResult<H> {
         self.host.write(SHORT_LAG).await?;
         if is_under_load {
             self.host.start_writing(10 * SHORT_LAG);
@@ -315,7 +315,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Runs a maintenance command on the leader if it asks for that, and otherwise on `nodes`.
-    async fn run_command(&mut self, cast: &Cast, command: &Fault, nodes: &[NodeId]) -> StepResult<H> {
+    async fn run_command(&mut self, cast: &ReplicaRoles, command: &Fault, nodes: &[NodeId]) -> StepResult<H> {
         let mut nodes = match self.runs_on_leader(command) {
             true => vec![cast.leader],
             false => nodes.to_vec(),

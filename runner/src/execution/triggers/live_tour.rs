@@ -21,7 +21,7 @@ use super::stalls::Stalls;
 use crate::config::nemesis::trigger_set::KILL;
 use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
-use crate::execution::tour::{Cast, Miss, POLL_INTERVAL, Tour, TourHost, TourStep};
+use crate::execution::tour::{Miss, POLL_INTERVAL, ReplicaRoles, Tour, TourHost, TourStep};
 
 /// Time after which a step goes on with fewer writes than it has asked for.
 const WRITING_TIME_MAX: Duration = Duration::from_secs(3);
@@ -110,7 +110,13 @@ impl<'a> LiveHost<'a> {
         }
     }
 
-    async fn visit(&self, tour: &mut Tour<'_, Self>, step: &TourStep, cast: &Cast, count: &RefCell<TriggerCount>) {
+    async fn visit(
+        &self,
+        tour: &mut Tour<'_, Self>,
+        step: &TourStep,
+        cast: &ReplicaRoles,
+        count: &RefCell<TriggerCount>,
+    ) {
         let Ok(effect) = tour.perform(step, cast).await;
         match effect {
             Ok(()) => count.borrow_mut().fired += 1,

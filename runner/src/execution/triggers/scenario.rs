@@ -90,7 +90,7 @@ impl ScenarioLimits {
         let setup = weighted(rng, &setups).unwrap_or(Setup::Crash);
         let mut steps = match setup {
             Setup::Crash => vec![kill(Target::Node, false)],
-            Setup::Outage => vec![kill(many(rng), false)],
+            Setup::Outage => vec![kill(draw_multi_node_target(rng), false)],
             Setup::Lag => vec![kill(Target::Node, true)],
             Setup::NeededLag => vec![kill(Target::Node, true), on_restart(Target::Other)],
             Setup::Election => vec![kill(Target::Leader, false)],
@@ -155,7 +155,7 @@ impl ScenarioLimits {
         let targets = [
             (Target::Node, of_node),
             (sender, of_sender * spread),
-            (many(rng), of_many * spread),
+            (draw_multi_node_target(rng), of_many * spread),
         ];
         match weighted(rng, &targets).unwrap_or(Target::Node) {
             target @ (Target::Majority | Target::All) => ScenarioStep {
@@ -200,7 +200,7 @@ const fn on_restart(target: Target) -> ScenarioStep {
     }
 }
 
-fn many(rng: &mut impl Rng) -> Target {
+fn draw_multi_node_target(rng: &mut impl Rng) -> Target {
     match rng.random_bool(0.8) {
         true => Target::All,
         false => Target::Majority,
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_a_catch_up_are_hit() {
+    fn scenarios_target_both_nodes_of_catch_up() {
         let steps = scenarios(true, true).concat();
         for target in [Target::Node, Target::Leader] {
             assert!(

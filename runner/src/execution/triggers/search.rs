@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_that_no_recovery_passes_is_awaited_less_and_less() {
+    fn backs_off_from_crash_point_that_no_recovery_reaches() {
         let history = PointHistory::default();
         let seen = points(&[&PASSED[..], &["after delete never"]].concat());
         let misses = |count: usize| (0..count).filter(|_| recover(&history, &seen).is_none()).count();

@@ -115,7 +115,7 @@ impl SearchWorker<'_> {
             failed = self.reduce(failed, Level::Posix, deadline).await?;
         }
         if !failed.is_ext4() && failed.state.recording.origin.as_ref().is_none_or(CrashState::is_ext4) {
-            failed = self.prefer(failed.state.on_ext4(), failed).await?;
+            failed = self.replace_if_same_failure(failed.state.on_ext4(), failed).await?;
         }
         if failed.is_ext4() {
             failed = self.reduce(failed, Level::Ext4, deadline).await?;
@@ -181,7 +181,7 @@ impl SearchWorker<'_> {
             spared.others.remove(node);
             match loss.is_empty() {
                 true => failed.state = spared,
-                false if Instant::now() < deadline => failed = self.prefer(spared, failed).await?,
+                false if Instant::now() < deadline => failed = self.replace_if_same_failure(spared, failed).await?,
                 false => {}
             }
         }
@@ -195,7 +195,7 @@ impl SearchWorker<'_> {
                 others: [].into(),
                 ..failed.state.with(loss)
             };
-            failed = self.prefer(aimed, failed).await?;
+            failed = self.replace_if_same_failure(aimed, failed).await?;
         }
         Ok(failed)
     }
@@ -313,7 +313,7 @@ impl SearchWorker<'_> {
                 let loss = model.unsynced().restrict(level, &loss);
                 if Instant::now() < deadline && loss.len() < failed.state.loss.len() && !tried.contains(&loss) {
                     tried.push(loss.clone());
-                    failed = self.prefer(failed.state.with(loss), failed).await?;
+                    failed = self.replace_if_same_failure(failed.state.with(loss), failed).await?;
                 }
             }
             size = if size == 1 {
@@ -325,7 +325,7 @@ impl SearchWorker<'_> {
         let whole = failed.state.loss.keys().map(|index| (*index, Fate::Lost)).collect();
         let whole = model.unsynced().restrict(level, &whole);
         if Instant::now() < deadline && whole != failed.state.loss && whole.len() == failed.state.loss.len() {
-            failed = self.prefer(failed.state.with(whole), failed).await?;
+            failed = self.replace_if_same_failure(failed.state.with(whole), failed).await?;
         }
         Ok(failed)
     }
@@ -350,7 +350,7 @@ impl SearchWorker<'_> {
     }
 
     /// Returns the failure of `state` if it is like `failed`, and otherwise `failed`.
-    async fn prefer(&mut self, state: CrashState, failed: FailedState) -> anyhow::Result<FailedState> {
+    async fn replace_if_same_failure(&mut self, state: CrashState, failed: FailedState) -> anyhow::Result<FailedState> {
         let other = self.retry(state, self.patience()).await?;
         Ok(other.filter(|other| other.is_like(&failed)).unwrap_or(failed))
     }

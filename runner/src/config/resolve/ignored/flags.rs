@@ -66,12 +66,12 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     IgnoreRule {
         settings: "keys",
-        when: |spec, _| runs(spec, "lease lock set counter queue unique-ids bank listing"),
+        when: |spec, _| has_built_in_workload(spec, "lease lock set counter queue unique-ids bank listing"),
         reason: "this workload has no number of keys to choose",
     },
     IgnoreRule {
         settings: "write-once-keys",
-        when: |spec, _| !runs(spec, "register") || spec.system.has_virtual_time,
+        when: |spec, _| !has_built_in_workload(spec, "register") || spec.system.has_virtual_time,
         reason: "it applies only to the workload register on real processes",
     },
     IgnoreRule {
@@ -81,7 +81,7 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     IgnoreRule {
         settings: "value-bytes",
-        when: |spec, _| is_built_in(spec) && !runs(spec, "register"),
+        when: |spec, _| is_built_in(spec) && !has_built_in_workload(spec, "register"),
         reason: "only the workload register pads its values",
     },
     IgnoreRule {
@@ -164,7 +164,7 @@ pub(super) const RULES: &[FlagRule] = &[
 ];
 
 /// Returns the flags that are set, with their values.
-pub(super) fn given(config: &RunConfig) -> BTreeMap<String, String> {
+pub(super) fn explicit_flags(config: &RunConfig) -> BTreeMap<String, String> {
     let mut flags = config.flags();
 
     // This is the only flag with a rule that a run does not record.
@@ -190,7 +190,7 @@ fn is_built_in(spec: &RunSpec) -> bool {
 }
 
 /// Returns true if the run has one of these built-in workloads.
-fn runs(spec: &RunSpec, workloads: &str) -> bool {
+fn has_built_in_workload(spec: &RunSpec, workloads: &str) -> bool {
     is_built_in(spec) && workloads.split(' ').any(|name| name == spec.clients.workload.name())
 }
 
@@ -205,16 +205,16 @@ fn uses_etcd_api(spec: &RunSpec) -> bool {
 
 fn has_fixed_mix(spec: &RunSpec) -> bool {
     match uses_etcd_api(spec) {
-        true => is_built_in(spec) && !runs(spec, "register"),
-        false => runs(spec, "unique-ids listing"),
+        true => is_built_in(spec) && !has_built_in_workload(spec, "register"),
+        false => has_built_in_workload(spec, "unique-ids listing"),
     }
 }
 
 fn has_nothing_to_falsify(spec: &RunSpec) -> bool {
     match (spec.config.lie, uses_etcd_api(spec)) {
-        (Some(Lie::StaleRead), false) => runs(spec, "append rw-register queue log listing"),
-        (Some(Lie::LostWrite), false) => runs(spec, "rw-register unique-ids log"),
-        (Some(Lie::LostWrite), true) => runs(spec, "append kubernetes"),
+        (Some(Lie::StaleRead), false) => has_built_in_workload(spec, "append rw-register queue log listing"),
+        (Some(Lie::LostWrite), false) => has_built_in_workload(spec, "rw-register unique-ids log"),
+        (Some(Lie::LostWrite), true) => has_built_in_workload(spec, "append kubernetes"),
         _ => false,
     }
 }

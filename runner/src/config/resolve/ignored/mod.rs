@@ -82,7 +82,7 @@ impl SettingUsage {
     /// Returns how a run uses its system file and the settings in `given`, which must have no defaults filled in.
     pub fn of(given: &RunConfig, spec: &RunSpec) -> Self {
         let mut usage = spec.checks.extensions.keys.usage(spec.config.crash_test);
-        for (flag, value) in flags::given(given) {
+        for (flag, value) in flags::explicit_flags(given) {
             usage.0.insert(format!("--{flag}"), flags::reason(&flag, &value, spec));
         }
         usage

@@ -1,0 +1,91 @@
+//! What a finished test has done, as far as the search needs to know.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Outcome, Property, Record as _, Report};
+use tribunal_nemesis::fault_name;
+
+use super::draw::{DrawnTest, TestFeature};
+use crate::config::nemesis::trigger::Trigger;
+use crate::config::search_table::Assumption;
+use crate::execution::phases::FINAL_RESTART;
+use crate::execution::triggers::record::{FILE, TriggerRecord};
+use crate::verdict::BuiltIn;
+
+/// What a test has done.
+#[derive(Default)]
+pub(super) struct TestObservations {
+    /// The features that took effect.
+    pub exercised: BTreeSet<TestFeature>,
+    /// The triggers that repeat the generated scenario in which it failed; empty if there is none.
+    pub scenario: Vec<String>,
+    /// The kinds of file operation that it saw, each with whether a fault started at it.
+    pub crash_points: BTreeMap<String, bool>,
+    /// The reason why a crash test could not try any state.
+    pub obstacle: Option<String>,
+    /// For each failure of a crash test, the number of a finding with a saved state.
+    pub crash_states: BTreeMap<String, usize>,
+}
+
+impl TestObservations {
+    /// Reads the report and the directory of a test.
+    pub fn read(drawn: &DrawnTest, report: &Report, dir: &Path) -> Self {
+        // A run has no such file if it had no triggers, or if it ended before its faults began.
+        let record = TriggerRecord::load_within(dir, FILE).unwrap_or_default();
+        let is_generated = drawn.test.spec.nemesis.triggers.triggers.iter().any(Trigger::is_search);
+        let [mut scenario, _] = record.repeating(report);
+        if !is_generated || report.verdict.outcome != RunOutcome::Violation {
+            scenario.clear();
+        }
+        Self {
+            exercised: exercised(drawn, report),
+            scenario: scenario.into_iter().map(str::to_owned).collect(),
+            crash_points: record
+                .file_points()
+                .map(|(name, is_tried)| (name.clone(), is_tried))
+                .collect(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns the features of a test that took effect.
+fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
+    let has_verdict = match report.verdict.outcome {
+        RunOutcome::Pass | RunOutcome::Violation => true,
+        // One fault without an effect does not undo what the others did.
+        RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
+        _ => false,
+    };
+    let holds = |wanted: BuiltIn| {
+        report
+            .properties
+            .iter()
+            .any(|one| wanted.is(one) && one.verdict == Outcome::Pass)
+    };
+    let effective = || report.faults.iter().filter(|fault| fault.effective);
+    let took_effect = |feature: &&TestFeature| match feature {
+        TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
+        TestFeature::Setting(_) => true,
+        TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
+        TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
+        TestFeature::CrashTest => holds(BuiltIn::CrashRecovery) || !report.findings.is_empty(),
+        TestFeature::Trigger(_) => holds(BuiltIn::Triggers),
+        TestFeature::Assumes(Assumption::PowerFailures) => holds(BuiltIn::PowerFailure),
+        TestFeature::Assumes(assumption) => effective().any(|fault| Assumption::of(fault.kind) == Some(*assumption)),
+    };
+    drawn
+        .features
+        .iter()
+        .filter(|_| has_verdict)
+        .filter(took_effect)
+        .cloned()
+        .collect()
+}
+
+/// Returns true if a property shows that a test has said nothing about the promise of its workload.
+pub(super) fn leaves_workload_untested(property: &Property) -> bool {
+    property.verdict == Outcome::Fail && (BuiltIn::Exercised.is(property) || BuiltIn::Concurrency.is(property))
+}

@@ -1,0 +1,33 @@
+//! `tribunal merge`: merges the shards of a campaign.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use tribunal_runner::campaigns::{Reuse, Shards};
+
+use super::FinishArgs;
+use crate::cli::exit::{Exit, usage};
+
+/// Flags of `tribunal merge`.
+#[derive(Clone, Debug, Args)]
+pub struct MergeArgs {
+    /// Result directories of the shards
+    #[arg(required = true, value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    #[command(flatten)]
+    finish: FinishArgs,
+}
+
+/// Runs `tribunal merge`.
+pub fn run(args: MergeArgs) -> Exit {
+    let shards = Shards::find(&args.directories).map_err(usage)?;
+    let baseline = args.finish.baseline()?;
+
+    // The results of an earlier merge would hide new ones with the same seeds, unless they are an input themselves.
+    let out = args.finish.out().and_then(|out| out.canonicalize().ok());
+    let is_input = out.is_some() && args.directories.iter().any(|dir| dir.canonicalize().ok() == out);
+    let reuse = if is_input { Reuse::Everything } else { Reuse::Nothing };
+    let (mut results, _) = args.finish.open(shards.plan(), None, reuse, None)?;
+    results.merge(shards)?;
+    args.finish.finish(&results, baseline.as_ref(), false)
+}

@@ -1,0 +1,786 @@
+//! `tribunal check`: checks recorded histories.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{env, io};
+
+use anyhow::{Context as _, anyhow, bail};
+use clap::Args;
+use tribunal_checker::transactions::LongHistory;
+use tribunal_checker::{CheckError, ConsistencyModel, HistoryVerdict, convergence, online, watches};
+use tribunal_history::import::guess::guess_own;
+use tribunal_history::import::{self, Format, Interpretation, ReadOptions, Stream};
+use tribunal_history::names::UnknownName;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
+use tribunal_reports::shell_word;
+use tribunal_runner::again::{self, ReportExtras, Source};
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::program::program;
+use tribunal_runner::run_dir::STAMP;
+use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
+use tribunal_runner::verdict::{counted, grouped};
+use tribunal_runner::{ExternalModel, run_dir};
+use tribunal_workload::{Workload, maelstrom};
+
+use self::export::ExportArgs;
+use self::follow::Follow;
+use super::console::{results, terminal};
+use super::exit::{Exit, Fatal, usage};
+use super::process::limits::{Limit, LimitWatchdog, Limits};
+use super::say_if_slow;
+use super::values::{positive_duration, size, value};
+
+mod export;
+pub(super) mod follow;
+mod foreign;
+mod guarantees;
+mod infer;
+mod initial;
+pub(super) mod mapping;
+mod model;
+mod transactions;
+
+use foreign::Origin;
+use infer::infer;
+use initial::{put_first, write_function};
+use mapping::Reading;
+use tribunal_history::import::Mapping;
+use tribunal_runner::outcome;
+use tribunal_runner::settings::CoverageFlags;
+
+/// Flags of `tribunal check`.
+#[derive(Clone, Debug, Args)]
+pub struct CheckArgs {
+    /// History files or run directories, or - for standard input. Formats such as those of Jepsen, Porcupine and CSV
+    /// are detected automatically, also under gzip
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Check the files as one history, such as one file for each client. Their times must come from one clock
+    #[arg(long, conflicts_with = "follow")]
+    merge: bool,
+    /// With `merge`: the files after the first, once they are taken out of `files`.
+    #[arg(skip)]
+    merged_files: Vec<PathBuf>,
+    /// Built-in specification to check against; see `tribunal list specifications` [default: that of the run, or
+    /// inferred from the operations]
+    #[arg(long, value_name = "NAME")]
+    spec: Option<String>,
+    /// Check against your own model, a program that exchanges JSON lines; `tribunal init --with model` writes an
+    /// example
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["spec", "initial", "consistency", "follow", "export"])]
+    model: Option<String>,
+    /// Meanings of the fields, function numbers and error words in another tool's history: a TOML file, or entries such
+    /// as 'functions.2="delete"'
+    #[arg(long, value_name = "FILE", conflicts_with = "follow")]
+    mapping: Option<String>,
+    /// The entries that `mapping` has or names, once they are loaded.
+    #[arg(skip)]
+    mapping_entries: Mapping,
+    /// Initial value of each register, key or counter; for etcd-kv, the store's initial revision
+    #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
+    initial: Option<Value>,
+    /// Consistency model to check; see `tribunal list consistency` [default: that of the run, or the strongest]
+    #[arg(long, value_parser = model, value_name = "MODEL")]
+    consistency: Option<ConsistencyModel>,
+    /// Time limit, including reading; exceeding it makes the check inconclusive
+    #[arg(long, alias = "budget", default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
+    check_time: Duration,
+    /// Memory limit; exceeding it makes the check inconclusive
+    #[arg(hide_short_help = true, long, default_value = "4GiB", value_parser = size, value_name = "SIZE")]
+    check_memory: u64,
+    /// Limit on search steps; exceeding it makes the check inconclusive
+    #[arg(hide_short_help = true, long, default_value_t = tribunal_checker::Options::default().steps, value_name = "COUNT")]
+    check_steps: u64,
+    /// Skip the sensitivity test, which adds errors to a valid history and counts how many the checker finds
+    #[arg(hide_short_help = true, long)]
+    no_sensitivity: bool,
+    #[command(flatten)]
+    coverage: CoverageFlags,
+    /// Directory that holds the runs
+    #[arg(long, default_value = "runs", value_name = "DIR")]
+    runs_dir: PathBuf,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
+    /// Expect a violation: swap exit codes 0 and 1
+    #[arg(hide_short_help = true, long)]
+    expect_fail: bool,
+    /// Print each report as one JSON object
+    #[arg(long)]
+    json: bool,
+    /// Check one history while it is being written, and print each violation as soon as it is certain; writes no report
+    #[arg(long, conflicts_with = "export")]
+    follow: bool,
+    #[command(flatten)]
+    export: ExportArgs,
+    /// Continue after another process: the number of files that it checked, the rank of the worst, and its exit code
+    #[arg(long, hide = true, value_parser = parse_progress)]
+    after: Option<(usize, (u8, u8))>,
+}
+
+impl CheckArgs {
+    fn read_options(&self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        options.mapping = self.mapping_entries.clone();
+        options.is_for_model = self.model.is_some();
+        options.set_context(&self.merged_files, self.spec.is_some() || self.model.is_some());
+        // An export keeps the times as numbers.
+        options.has_labels = self.export.format().is_none();
+        options
+    }
+
+    fn report_extras(&self) -> ReportExtras<'_> {
+        let mut extras = ReportExtras::new(&self.coverage, &self.merged_files);
+        extras.mapping = self.mapping.as_deref();
+        extras
+    }
+
+    fn checker_options(&self, limits: &Limits, model: Option<ConsistencyModel>) -> tribunal_checker::Options {
+        tribunal_checker::Options {
+            time: Some(limits.time_left()),
+            memory_bytes: limits.memory_left(),
+            steps: self.check_steps,
+            consistency: model.and_then(ConsistencyModel::basic),
+            ..Default::default()
+        }
+    }
+}
+
+/// A name that selects no supported consistency model.
+#[derive(Debug, thiserror::Error)]
+enum ModelNameError {
+    #[error("use --spec eventual-set, eventual-counter or eventual-register instead")]
+    Eventual,
+    #[error(
+        "Tribunal does not check this model of Elle. The closest ones are {weaker}, which is weaker, and {stronger}, \
+             which is stronger"
+    )]
+    Unsupported {
+        weaker: ConsistencyModel,
+        stronger: ConsistencyModel,
+    },
+    #[error(transparent)]
+    Unknown(UnknownName),
+}
+
+/// Parses the name of a consistency model.
+fn model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
+    if text == convergence::EVENTUAL {
+        return Err(ModelNameError::Eventual);
+    }
+    if let Some([weaker, stronger]) = ConsistencyModel::closest_to(text) {
+        return Err(ModelNameError::Unsupported { weaker, stronger });
+    }
+    let known = ConsistencyModel::all().map(ConsistencyModel::name);
+    let unknown = || UnknownName::new("consistency model", text, known).listed_as("consistency");
+    ConsistencyModel::named(text).ok_or_else(|| ModelNameError::Unknown(unknown()))
+}
+
+/// Runs `tribunal check`, and returns the worst exit code of all files.
+pub fn run(mut args: CheckArgs) -> Exit {
+    if let Some(argument) = &args.mapping {
+        let loaded = mapping::load(argument).with_context(|| format!("--mapping {}", shell_word(argument)));
+        args.mapping_entries = loaded.map_err(usage)?;
+    }
+    args.spec
+        .as_deref()
+        .map_or(Ok(()), require_specification)
+        .map_err(usage)?;
+    if args.merge {
+        foreign::require_distinct_files(&args.files).map_err(usage)?;
+        args.merged_files = args.files.split_off(1);
+    }
+    if let Some(format) = args.export.format() {
+        let (history, _) = locate_single_history(&args, "--export").map_err(usage)?;
+        args.export
+            .write(format, &history, &args.read_options())
+            .map_err(usage)?;
+        return Ok(0);
+    }
+    let policy = args.verdict.policy(args.expect_fail);
+    if args.follow {
+        let (history, manifest) = locate_single_history(&args, "--follow").map_err(usage)?;
+        let specification = args.spec.clone().or_else(|| recorded_specification(manifest.as_ref()?));
+        let follow = Follow {
+            specification: specification.as_deref(),
+            json: args.json,
+            policy: &policy,
+            coverage: &args.coverage,
+        };
+        return follow.run(&history).map_err(usage);
+    }
+    let own_model = args.model.as_deref().map(ExternalModel::parse).transpose();
+    let own_model = own_model.map_err(|error| usage(anyhow!("--model: {error}")))?;
+    let (checked, mut worst) = args.after.unwrap_or_default();
+    for (index, file) in args.files.iter().enumerate().skip(checked) {
+        let progress = Progress {
+            worst,
+            checked: index + 1,
+            left: args.files.len() - index - 1,
+        };
+        let checked = match &own_model {
+            Some(own_model) => model::check(&args, own_model, file, &policy, progress),
+            None => check(&args, file, &policy, progress),
+        };
+        let (rank, code) = match checked.map_err(Fatal::report) {
+            Ok((outcome, code)) => (rank(outcome), code),
+            Err(EXIT_USAGE) => (INVALID_INPUT, EXIT_USAGE),
+            Err(code) => (rank(RunOutcome::HarnessError), code),
+        };
+        worst = worse_result(worst, (rank, code));
+    }
+    results::update_index(&args.runs_dir);
+    if args.files.len() > 1 && !args.json {
+        let count = args.files.len();
+        let verdict = verdict_of_rank(worst.0);
+        terminal::print_closing(&format!("{verdict}  worst result of {count} histories"));
+    }
+    Ok(worst.1)
+}
+
+/// Rejects an unknown `--spec` before a long history is read.
+fn require_specification(name: &str) -> anyhow::Result<()> {
+    if name.contains(['/', '.']) {
+        let hint = format!("to check against a program, use --model {}", shell_word(name));
+        bail!("--spec takes the name of a built-in specification; {hint}");
+    }
+    let known = || tribunal_checker::specifications().iter().map(|known| known.name);
+    if !known().any(|known| known == name) {
+        bail!(UnknownName::new("specification", name, known()).listed_as("specifications"));
+    }
+    Ok(())
+}
+
+/// Returns the worse of two results, each of which is a rank and an exit code.
+fn worse_result(one: (u8, u8), other: (u8, u8)) -> (u8, u8) {
+    if other.0 > one.0 || one.1 == 0 && other.1 != 0 {
+        other
+    } else {
+        one
+    }
+}
+
+/// The position of a history among those that are checked.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    /// The rank and the exit code of the worst history before it.
+    worst: (u8, u8),
+    /// Number of histories that are checked with this one.
+    checked: usize,
+    /// Number of histories after it.
+    left: usize,
+}
+
+/// Locates the history for a flag that takes only one.
+fn locate_single_history(args: &CheckArgs, flag: &str) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
+    match args.files.as_slice() {
+        [file] => locate(file),
+        _ => bail!("{flag} takes one history"),
+    }
+}
+
+/// Opens the history at `path`, and says how it was read.
+pub(super) fn open(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
+    let stream = open_quietly(path, options)?;
+    say_how_read(&stream, path);
+    Ok(stream)
+}
+
+/// Opens the history at `path`: a file, standard input, or a directory with reports of etcd's robustness tests.
+fn open_quietly(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
+    let stream = if path == Path::new("-") {
+        Stream::with_options(path, io::stdin(), options)?
+    } else if path.is_dir() {
+        Stream::of_reports(path)?
+    } else {
+        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+        Stream::with_options(path, file, options)?
+    };
+    if !options.mapping.is_empty() && stream.interpretation().is_none() {
+        bail!(
+            "{}: its format has a fixed meaning; --mapping is for tables, and for operations in JSON or EDN",
+            path.display()
+        );
+    }
+    Ok(stream)
+}
+
+fn say_how_read(stream: &Stream, path: &Path) {
+    if let Some((first, details)) = stream.summary().split_first() {
+        status!("{}: {first}", path.display());
+        for line in details {
+            status!("  {line}");
+        }
+    }
+    for note in stream.notes() {
+        status!("{}: {note}", path.display());
+    }
+}
+
+/// The rank of an input that cannot be read. Only a violation is worse.
+const INVALID_INPUT: u8 = rank(RunOutcome::Violation) - 1;
+
+/// Returns the rank of an outcome, with room for [`INVALID_INPUT`], and for 0 before the first file.
+const fn rank(result: RunOutcome) -> u8 {
+    outcome::rank(result) * 2 + 1
+}
+
+/// Returns the verdict for the worst of several histories.
+fn verdict_of_rank(worst: u8) -> &'static str {
+    use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
+    let outcomes = [Pass, Inconclusive, InsufficientCoverage, HarnessError, Violation];
+    let outcome = outcomes.into_iter().find(|outcome| rank(*outcome) == worst);
+    outcome.map_or("INVALID INPUT", terminal::verdict)
+}
+
+fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress) -> Result<(RunOutcome, u8), Fatal> {
+    let (history, manifest) = locate(given).map_err(usage)?;
+    run_dir::writable(&args.runs_dir, "check")?;
+    let args = &CheckArgs {
+        spec: args
+            .spec
+            .clone()
+            .or_else(|| guarantees::eventual_of_run(args, &history, manifest.as_ref()?)),
+        ..args.clone()
+    };
+    let models = guarantees::models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
+    let args = &CheckArgs {
+        consistency: args
+            .consistency
+            .or(models.first().map(|model| ConsistencyModel::from(*model))),
+        ..args.clone()
+    };
+    let limits = Limits::new(args.check_memory, args.check_time);
+    let watch = |hint| watch(limits, &history, hint, policy, progress);
+    // Further models and the check for lost writes need the operations again.
+    let needs_events = !models.is_empty();
+    let (read, target, watched) =
+        read(args, &history, manifest.as_ref(), needs_events, &limits, &watch).map_err(usage)?;
+    let CheckTarget {
+        specification,
+        model,
+        origin,
+        interpretation,
+    } = target;
+    let read_after = limits.taken();
+    let mut initial = args.initial.clone();
+    let is_loaded = matches!(read, ReadHistory::Loaded(..));
+    let mut sample = None;
+    let mut inserted = 0;
+    let (events, counted, mut judgement) = match read {
+        ReadHistory::Checked(streamed, first) => {
+            sample = first;
+            (streamed.marks, streamed.counted, streamed.judgement)
+        }
+        ReadHistory::Loaded(mut events, of) => {
+            if initial.is_none() && write_function(&specification).is_some() {
+                initial = before_finding(&history);
+            }
+            if let Some(value) = &initial {
+                inserted = put_first(&mut events, &specification, value).map_err(usage)?;
+            }
+            origin.name_owners(&specification, &mut events);
+            let options = args.checker_options(&limits, model);
+            let checked = check_events(&specification, model, &events, &options);
+            let mut judgement = checked.map_err(|error| usage(origin.locate(error, inserted)))?;
+            let value_field = interpretation.as_ref().and_then(Interpretation::inferred_value_field);
+            if manifest.is_none() && (args.spec.is_none() || value_field.is_some()) {
+                foreign::require_one_lock(&judgement, (&events, &options), &history, value_field).map_err(usage)?;
+            }
+            let counted = match of {
+                None => Counted::of(&events),
+                Some((key, counted)) => {
+                    judgement.detail.push_str(&format!(
+                        "; only the operations on {key} were checked, because the history has more than {} operations",
+                        grouped(WHOLE_OPERATIONS_MAX)
+                    ));
+                    counted
+                }
+            };
+            (events, counted, judgement)
+        }
+    };
+    if let Some(interpretation) = &interpretation {
+        let history = history.as_path();
+        let options = &args.read_options();
+        let check_other = |stream| outcome_of(args, stream, (&specification, model), &limits);
+        let reading = Reading {
+            history,
+            options,
+            interpretation,
+        };
+        reading.require_certain(judgement.outcome, check_other).map_err(usage)?;
+        reading
+            .require_known_outcomes(&judgement, |finding| origin.rows(finding, inserted))
+            .map_err(usage)?;
+    }
+    let lacks_sessions = origin.qualify_sessions(&mut judgement, &events, is_loaded);
+    let is_one_of_several = manifest.is_none() && args.files.len() > 1;
+    let is_single_client = is_one_of_several && foreign::has_single_client(sample.as_deref().unwrap_or(&events));
+    if is_single_client && judgement.outcome == Outcome::Pass {
+        judgement.add_gap("conflicts with the clients in the other files");
+    }
+    origin.annotate(&mut judgement, inserted);
+    let mut others = Vec::from_iter(check_watches(args, &history, &limits)?);
+    for model in models.iter().skip(1) {
+        let options = args.checker_options(&limits, Some(ConsistencyModel::from(*model)));
+        others.push(tribunal_checker::check(&specification, &events, &options).map_err(|error| usage(anyhow!(error)))?);
+    }
+    watched.mark_checked();
+    // Each injected error takes as long to check as the history, or longer.
+    let check_time = limits.taken() - read_after;
+    let time_left = limits.time_left();
+    let has_time = time_left > 8 * check_time;
+    let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
+    let source = Source {
+        history: &history,
+        specification: &specification,
+        initial: initial.as_ref(),
+        manifest: manifest.as_ref(),
+        sensitivity: ((is_loaded || sample.is_some()) && has_time && !args.no_sensitivity).then_some(time_left),
+        stamp: &stamp,
+    };
+    let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
+    let mut extras = args.report_extras();
+    extras.sample = sample.as_deref();
+    extras.require_exercise(lacks_sessions);
+    let (report, dir) = again::write_with(&args.runs_dir, &source, (&events, counted), checked, extras, policy)?;
+    drop(watched);
+    let is_unwritten = report
+        .findings
+        .first()
+        .is_some_and(|finding| finding.class == AnomalyClass::PhantomValue);
+    if manifest.is_none() && is_unwritten && initial.is_none() && write_function(&specification).is_some() {
+        status!(
+            "hint: {} reads a value that it never writes; if that is the initial value, pass it to --initial",
+            history.display()
+        );
+    }
+    if is_one_of_several && (is_unwritten || is_single_client) {
+        status!("hint: if the files are parts of one history, such as one for each client, add --merge");
+    }
+    args.verdict.open_if_requested(&dir.join("report.html"));
+    results::print(&report, &dir, args.json);
+    Ok((report.verdict.outcome, report.verdict.exit_code))
+}
+
+fn check_events(
+    specification: &str,
+    model: Option<ConsistencyModel>,
+    events: &[Event],
+    options: &tribunal_checker::Options,
+) -> Result<HistoryVerdict, CheckError> {
+    match model {
+        Some(model) => tribunal_checker::check_under(specification, model, events, options),
+        None => tribunal_checker::check(specification, events, options),
+    }
+}
+
+/// Returns the outcome of another reading of a history; `None` if that reading cannot be checked.
+fn outcome_of(
+    args: &CheckArgs,
+    mut stream: Stream,
+    (specification, model): (&str, Option<ConsistencyModel>),
+    limits: &Limits,
+) -> Option<Outcome> {
+    let inferred = stream.specification().filter(|_| args.spec.is_none());
+    let specification = inferred.unwrap_or(specification);
+    let mut events = stream.read_all().ok()?;
+    if let Some(value) = &args.initial {
+        put_first(&mut events, specification, value).ok()?;
+    }
+    let options = tribunal_checker::Options {
+        findings_max: 0,
+        ..args.checker_options(limits, model)
+    };
+    Some(check_events(specification, model, &events, &options).ok()?.outcome)
+}
+
+/// Checks the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
+/// reports, or if a specification or a model is requested.
+fn check_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<HistoryVerdict>, Fatal> {
+    let has_watches = import::etcd::is_reports(history) || history.ends_with("watch.json");
+    if !has_watches || args.spec.is_some() || args.consistency.is_some() {
+        return Ok(None);
+    }
+    let events = import::etcd::read_watches(history).map_err(usage)?;
+    let options = args.checker_options(limits, None);
+    let checked = tribunal_checker::check(watches::SPECIFICATION, &events, &options);
+    checked
+        .map(Some)
+        .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be checked", history.display()))))
+}
+
+/// A history that was read.
+enum ReadHistory {
+    /// A long history that was checked while it was read, and its first events if errors can be injected into them.
+    Checked(Box<Streamed>, Option<Vec<Event>>),
+    /// A history that is still to be checked: the whole, or, if it is very long
+    /// and invalid, the operations on one key, with the counts of the whole.
+    Loaded(Vec<Event>, Option<(String, Counted)>),
+}
+
+/// What a history is checked against.
+struct CheckTarget<'a> {
+    specification: String,
+    model: Option<ConsistencyModel>,
+    origin: Origin<'a>,
+    interpretation: Option<Interpretation>,
+}
+
+/// Number of events at the beginning of a long history that errors are injected into.
+const SAMPLE_EVENTS: u64 = 10_000;
+
+/// Largest number of operations of an invalid history that is checked as a whole. Of a longer one, a single key is
+/// checked, since all keys would take gigabytes.
+const WHOLE_OPERATIONS_MAX: u64 = 2_000_000;
+
+/// Watches the limits while a history is checked, and ends the
+/// command if one is exceeded. `hint` says what takes less memory.
+fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, progress: Progress) -> LimitWatchdog {
+    let history = history.display().to_string();
+    let inconclusive = (rank(RunOutcome::Inconclusive), policy.code(RunOutcome::Inconclusive));
+    limits.watch(move |limit| {
+        let (what, hint) = match limit {
+            Limit::Memory => ("memory", hint.as_str()),
+            Limit::Time => ("time", ""),
+        };
+        let verdict = terminal::verdict(RunOutcome::Inconclusive);
+        say!("{verdict}  {history}: the checker ran out of {what}; raise --check-{what}{hint}");
+        let worst = worse_result(progress.worst, inconclusive);
+        if progress.left > 0 {
+            let error = continue_in_new_process(progress.checked, worst);
+            say!(
+                "error: cannot check the remaining {}: {error}",
+                counted(progress.left, "file")
+            );
+        }
+        worst.1
+    })
+}
+
+/// Parses the argument that [`continue_in_new_process`] passes to the next process.
+fn parse_progress(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
+    let [checked, rank, code] = text.split(',').collect::<Vec<_>>()[..] else {
+        bail!("three numbers")
+    };
+    Ok((checked.parse()?, (rank.parse()?, code.parse()?)))
+}
+
+/// Checks the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
+fn continue_in_new_process(checked: usize, (rank, code): (u8, u8)) -> io::Error {
+    let mut arguments = env::args_os().skip(1).peekable();
+    let program = match env::current_exe() {
+        Ok(program) => program,
+        Err(error) => return error,
+    };
+    // Global flags may come before the command.
+    let mut verb: Vec<OsString> = std::iter::from_fn(|| arguments.next_if(|word| word != "check")).collect();
+    verb.extend(arguments.next());
+    // This process may itself have replaced another one.
+    let is_ours = |argument: &OsString| argument.as_encoded_bytes().starts_with(b"--after=");
+    let _ = arguments.next_if(is_ours);
+    Command::new(program)
+        .args(verb)
+        .arg(format!("--after={checked},{rank},{code}"))
+        .args(arguments)
+        .exec()
+}
+
+/// Reads a history, and checks it while it is read if it is long and valid. Also returns its specification, and the
+/// watch on its limits.
+fn read<'a>(
+    args: &CheckArgs,
+    history: &'a Path,
+    manifest: Option<&Manifest>,
+    needs_events: bool,
+    limits: &Limits,
+    watch: &dyn Fn(String) -> LimitWatchdog,
+) -> anyhow::Result<(ReadHistory, CheckTarget<'a>, LimitWatchdog)> {
+    let mut watched = watch(String::new());
+    let options = args.read_options();
+    let mut stream = open(history, &options)?;
+    let model = foreign::model(args.consistency, &stream, history)?;
+    let origin = Origin::of(&stream, history, &options);
+    let interpretation = stream.interpretation().cloned();
+    let target = |specification| CheckTarget {
+        specification,
+        model,
+        origin: origin.clone(),
+        interpretation,
+    };
+    let named = args
+        .spec
+        .clone()
+        .or_else(|| recorded_specification(manifest?))
+        .or_else(|| of_finding(history));
+    if stream.format().is_own() && named.as_deref().is_none_or(|name| online::follow(name).is_some()) {
+        watched = watch(format!(
+            ", or check it as a stream, which needs little memory: {} check --follow {}",
+            program(),
+            shell_word(&history.display().to_string())
+        ));
+    }
+    if named.as_deref() == Some(watches::SPECIFICATION) && stream.format() == Format::Etcd {
+        if history == Path::new("-") {
+            bail!("--spec watch needs etcd's robustness reports as a file or directory, not on standard input");
+        }
+        let events = import::etcd::read_watches(history)?;
+        return Ok((
+            ReadHistory::Loaded(events, None),
+            target(watches::SPECIFICATION.to_owned()),
+            watched,
+        ));
+    }
+    let is_etcd = |specification: &str| specification == "etcd-kv" && args.consistency.is_none();
+    let mut can_stream = !needs_events && args.initial.is_none() && (!stream.format().is_own() || history.is_file());
+    // A history from another tool was read to its end, and is not read again.
+    let again = |stream: &Stream| stream.again().map_or_else(|| open_quietly(history, &options), Ok);
+    // A history that is known to be too long to hold is not loaded beyond the sample that errors are injected into.
+    let is_long = stream.length().is_some_and(|length| length > EVENTS_HELD_MAX);
+    let held_max = if is_long { SAMPLE_EVENTS } else { EVENTS_HELD_MAX };
+    let mut events = Vec::new();
+    while let Some(event) = stream.next_event()? {
+        events.push(event);
+        if events.len() as u64 == held_max + 1 {
+            say_if_slow("checking");
+        }
+        if can_stream && events.len() as u64 == held_max + 1 {
+            let certain = || match stream.format().is_own() {
+                true => guess_own(&events).certain(),
+                false => stream.specification(),
+            };
+            let specification = named.clone().or_else(|| certain().map(str::to_owned));
+            let Some(specification) = specification else { continue };
+            if let Some(mut long) = LongHistory::new(&specification, model) {
+                long.reserve(stream.length().unwrap_or(0) as usize);
+                let options = args.checker_options(limits, model);
+                if let Some(streamed) = transactions::check(long, &events, &mut stream, &options)?.map(Box::new) {
+                    say_if_truncated(&stream, history);
+                    return Ok((
+                        ReadHistory::Checked(streamed, Some(events)),
+                        target(specification),
+                        watched,
+                    ));
+                }
+                // It needs a search, or its events are out of order or malformed: the whole history is loaded.
+                stream = again(&stream)?;
+                events = Vec::new();
+                can_stream = false;
+                continue;
+            }
+            // The engines for streams know only the order of events, which lacks that of a client's tied operations.
+            let fits_in_memory = stream.length().is_some_and(|length| length <= WHOLE_OPERATIONS_MAX);
+            if stream.has_ties() && fits_in_memory {
+                continue;
+            }
+            let mut whole = again(&stream)?;
+            let followed = match is_etcd(&specification) {
+                true => streamed::judge_etcd(&mut whole, &args.checker_options(limits, None))?,
+                false => streamed::judge(&specification, model.map(ConsistencyModel::nearest), &mut whole)?,
+            };
+            match followed {
+                Followed::Holds(streamed) => {
+                    say_if_truncated(&whole, history);
+                    return Ok((ReadHistory::Checked(streamed, None), target(specification), watched));
+                }
+                Followed::Violated(Some(key)) if !fits_in_memory => {
+                    let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
+                    if counted.operations() > WHOLE_OPERATIONS_MAX {
+                        return Ok((
+                            ReadHistory::Loaded(on_key, Some((key, counted))),
+                            target(specification),
+                            watched,
+                        ));
+                    }
+                }
+                Followed::Violated(_) | Followed::Open => {}
+            }
+        }
+    }
+    if !events.is_sorted_by_key(Event::seq) {
+        events.sort_by_key(Event::seq);
+    }
+    say_if_truncated(&stream, history);
+    let specification = match named {
+        Some(named) => named,
+        None if stream.format().is_own() => infer(guess_own(&events), &events, &origin)?,
+        None => infer(stream.guess().clone(), &events, &origin)?,
+    };
+    Ok((ReadHistory::Loaded(events, None), target(specification), watched))
+}
+
+/// Warns if a history ends in the middle of an event.
+pub(super) fn say_if_truncated(stream: &Stream, history: &Path) {
+    if stream.truncated() {
+        say!(
+            "warning: {} ends in the middle of an event; ignoring that event",
+            history.display()
+        );
+    }
+}
+
+/// Returns the specification of the run that recorded a history.
+fn recorded_specification(manifest: &Manifest) -> Option<String> {
+    Some(specification(manifest.config.get("workload")?))
+}
+
+/// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.
+fn of_finding(history: &Path) -> Option<String> {
+    let directory = history.parent()?;
+    if !directory.join("finding.json").is_file() {
+        return None;
+    }
+    let report = Report::load(&directory.join("../../report.json")).ok()?;
+    Some(specification(&report.run.workload))
+}
+
+/// If the history has the operations of a finding, returns the value that the object held before them.
+fn before_finding(history: &Path) -> Option<Value> {
+    let finding = Finding::load(&history.parent()?.join("finding.json")).ok()?;
+    Some(finding.state_before).filter(|state| *state != Value::Null)
+}
+
+/// Returns the specification that checks a workload. Reports of `tribunal check` name the specification itself.
+fn specification(workload: &str) -> String {
+    let known: Result<Workload, _> = workload.parse();
+    let of_maelstrom = maelstrom::Kind::ALL.into_iter().find(|kind| kind.name() == workload);
+    let known = known.ok().map(Workload::specification);
+    known
+        .or(of_maelstrom.map(maelstrom::Kind::specification))
+        .unwrap_or(workload)
+        .to_owned()
+}
+
+/// Finds the history that the argument means, and the manifest beside it if there is one.
+fn locate(given: &Path) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
+    let (history, directory) = if import::etcd::is_reports(given) {
+        (given.to_owned(), given)
+    } else if given.is_dir() {
+        let names = ["history.jsonl.gz", "history.jsonl", "history.edn", "history.txt"];
+        let found = first_existing_file(given, &names)?;
+        let found =
+            found.with_context(|| format!("{} has no history (looked for {})", given.display(), names.join(", ")))?;
+        (found, given)
+    } else {
+        (given.to_owned(), given.parent().unwrap_or(Path::new(".")))
+    };
+    let manifest = first_existing_file(directory, &["run.json"])?;
+    let manifest = manifest.map(|path| Manifest::load(&path)).transpose()?;
+    Ok((history, manifest))
+}
+
+/// Returns the first of these files that exists in a run directory.
+pub(super) fn first_existing_file(dir: &Path, names: &[&str]) -> anyhow::Result<Option<PathBuf>> {
+    for name in names {
+        let found = file::within(dir, name);
+        if let Some(path) = found.with_context(|| format!("cannot read {}", dir.join(name).display()))? {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}

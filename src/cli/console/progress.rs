@@ -1,0 +1,267 @@
+//! Shows the progress of one run or of many: a bar on a terminal, plain lines elsewhere.
+
+use std::io::IsTerminal as _;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use tribunal_checker::online::Violation;
+use tribunal_reports::printed;
+
+use super::output;
+use crate::cli::check::follow::sentence;
+use tribunal_runner::recorder::Counts;
+use tribunal_runner::threads::lock;
+use tribunal_runner::verdict::counted;
+use tribunal_runner::{Progress, Stage};
+
+/// Interval between two plain lines: short enough to show in a CI log that the run is alive, long enough to be read.
+const PLAIN_EVERY: Duration = Duration::from_secs(5);
+
+/// Largest number of failing runs that are shown at once; the summary has them all.
+const FAILING_MAX: usize = 50;
+
+/// Largest number of violations that are shown while one run goes on.
+const VIOLATIONS_MAX: usize = 3;
+
+/// Limits how often plain lines of progress are printed.
+#[derive(Default)]
+pub struct Throttle(Mutex<Duration>);
+
+impl Throttle {
+    /// Returns true if the next line is due, `elapsed` after the start.
+    pub fn is_due(&self, elapsed: Duration) -> bool {
+        let mut last = lock(&self.0);
+        let is_due = elapsed >= *last + PLAIN_EVERY;
+        if is_due {
+            *last = elapsed;
+        }
+        is_due
+    }
+}
+
+/// Creates a bar, if standard error is a terminal. It is cleared when it is dropped.
+fn bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let bar = || ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(8)).with_style(style);
+    (std::io::stderr().is_terminal() && !output::is_quiet()).then(bar)
+}
+
+/// Shows the progress of many runs on standard error, until it is dropped.
+pub struct ManyRuns {
+    bar: Option<ProgressBar>,
+    lines: Throttle,
+    total: Option<u64>,
+    noun: &'static str,
+    /// Present if the bar shows the time instead of the number of runs.
+    budget: Option<Duration>,
+    failing: AtomicUsize,
+}
+
+impl ManyRuns {
+    /// Creates a display for `total` runs, each of which is called a `noun`. Their number is none if it is unlimited.
+    pub fn new(total: Option<u64>, noun: &'static str) -> Self {
+        let of = total.map_or_else(|| format!(" {noun}s"), |total| format!(" of {total} {noun}s"));
+        let bar = bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
+        Self {
+            bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_secs(1))),
+            lines: Throttle::default(),
+            total,
+            noun,
+            budget: None,
+            failing: AtomicUsize::new(0),
+        }
+    }
+
+    /// Creates a display for as many runs as fit into a budget.
+    pub fn within(budget: Duration, noun: &'static str) -> Self {
+        Self {
+            bar: bar(Some(budget.as_secs()), "{bar:10.green} {prefix} {wide_msg}"),
+            lines: Throttle::default(),
+            total: None,
+            noun,
+            budget: Some(budget),
+            failing: AtomicUsize::new(0),
+        }
+    }
+
+    /// Shows the rest of the budget, and the run that was started last.
+    pub fn time_left(&self, left: Duration, current: &str) {
+        if let Some((bar, budget)) = self.bar.as_ref().zip(self.budget) {
+            bar.set_position(budget.saturating_sub(left).as_secs());
+            bar.set_prefix(format!(
+                "{}:{:02} left · {current}",
+                left.as_secs() / 60,
+                left.as_secs() % 60
+            ));
+        }
+    }
+
+    /// Shows a run that did not pass.
+    pub fn failing(&self, line: &str) {
+        if self.failing.fetch_add(1, Ordering::Relaxed) < FAILING_MAX {
+            output::print_above_bar(self.bar.as_ref(), line);
+        }
+    }
+
+    /// Shows that `done` runs have ended, and their counts.
+    pub fn counts(&self, elapsed: Duration, done: u64, counts: &str) {
+        if let Some(bar) = self.bar.as_ref().filter(|_| self.budget.is_some()) {
+            bar.set_message(format!("· {}, {counts}", counted(done as usize, self.noun)));
+        } else if let Some(bar) = &self.bar {
+            bar.set_position(done);
+            bar.set_message(counts.to_owned());
+        } else if self.lines.is_due(elapsed) {
+            let done = match self.total {
+                Some(total) => format!("{done} of {total} {}s", self.noun),
+                None => counted(done as usize, self.noun),
+            };
+            status!("  {:>5.0} s  {done}, {counts}", elapsed.as_secs_f64());
+        }
+    }
+}
+
+/// Shows the progress of one run on standard error.
+pub struct ProgressDisplay {
+    bar: Option<ProgressBar>,
+    lines: Throttle,
+    stage: Mutex<Option<Stage>>,
+    time_limit: Duration,
+    violations: AtomicUsize,
+}
+
+impl ProgressDisplay {
+    /// Creates a display for a run whose phase under faults has this length.
+    pub fn new(time_limit: Duration) -> Self {
+        // Text that does not fit into the terminal's width is cut off at the end.
+        let template = "{prefix:<11.bold} {bar:10.green} {wide_msg}";
+        Self {
+            bar: bar(Some(time_limit.as_millis() as u64), template),
+            lines: Throttle::default(),
+            stage: Mutex::default(),
+            time_limit,
+            violations: AtomicUsize::new(0),
+        }
+    }
+
+    /// Clears the display.
+    pub fn finish(&self) {
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
+    }
+
+    /// Prints a line to a log, unless the last one was printed just before.
+    fn print_log_line(&self, elapsed: Duration, line: &str) {
+        if self.lines.is_due(elapsed) {
+            status!("  {:>5.1} s  {line}", elapsed.as_secs_f64());
+        }
+    }
+}
+
+impl Progress for ProgressDisplay {
+    fn stage(&self, stage: Stage) {
+        if lock(&self.stage).replace(stage) == Some(stage) {
+            return;
+        }
+        match &self.bar {
+            Some(bar) => bar.set_prefix(stage.to_string()),
+            None => status!("{}", describe_stage(stage)),
+        }
+    }
+
+    fn violated(&self, violation: &Violation) {
+        match self.violations.fetch_add(1, Ordering::Relaxed) {
+            ..VIOLATIONS_MAX => output::print_above_bar(self.bar.as_ref(), &sentence(violation)),
+            VIOLATIONS_MAX => self.notice("there are more violations; the summary counts them"),
+            _ => {}
+        }
+    }
+
+    fn notice(&self, line: &str) {
+        output::print_above_bar(self.bar.as_ref(), line);
+    }
+
+    fn crash_states(&self, elapsed: Duration, tried: u64, failed: u64) {
+        let line = format!("{tried} crash states tried, {failed} failed");
+        let Some(bar) = &self.bar else {
+            return self.print_log_line(elapsed, &line);
+        };
+        bar.set_prefix("crash test");
+        bar.set_position(elapsed.as_millis() as u64);
+        bar.set_message(line);
+    }
+
+    fn narrowed(&self, elapsed: Duration, request: usize, of: usize) {
+        let line = format!("resending request {request} of {of} to find the one that made the replicas diverge");
+        match &self.bar {
+            Some(bar) => bar.set_message(line),
+            None => self.print_log_line(elapsed, &line),
+        }
+    }
+
+    fn counts(&self, elapsed: Duration, counts: &Counts) {
+        // The start has notices of its own, and nothing to count.
+        if *lock(&self.stage) == Some(Stage::Start) {
+            return self
+                .bar
+                .iter()
+                .for_each(|bar| bar.set_message(format!("{} s", elapsed.as_secs())));
+        }
+        let line = format_counts(counts);
+        let Some(bar) = &self.bar else {
+            return self.print_log_line(elapsed, &line);
+        };
+        let left = self.time_limit.saturating_sub(elapsed).as_secs();
+        let left = match *lock(&self.stage) {
+            Some(Stage::Safety) if left > 0 => format!(", {left} s left"),
+            _ => String::new(),
+        };
+        bar.set_position(elapsed.as_millis() as u64);
+        bar.set_message(printed(&format!("{} s{left} · {line}", elapsed.as_secs())));
+    }
+}
+
+/// Describes a stage for a log.
+fn describe_stage(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Start => "starting",
+        Stage::Safety => "running the workload",
+        Stage::Heal => "ending the workload and any faults",
+        Stage::Narrow => "narrowing down the failure",
+        Stage::Liveness => "checking that every node serves requests",
+        Stage::FinalReads => "reading the final state",
+        Stage::Check => "checking the history",
+        Stage::Report => "writing the report",
+    }
+}
+
+/// Formats the counts. What fits into 80 columns comes first.
+fn format_counts(counts: &Counts) -> String {
+    let leader = counts
+        .leader
+        .map_or_else(String::new, |(node, _)| format!(" · leader {node}"));
+    let fault = counts.fault.as_deref().unwrap_or("no fault");
+    format!(
+        "{fault} · {} ok, {} indeterminate, {} failed{leader}",
+        counts.ok, counts.info, counts.fail
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_line_shows_fault_within_80_columns() {
+        let counts = Counts {
+            ok: 123_456,
+            fault: Some("isolate-outbound n1 n2".to_owned()),
+            ..Counts::default()
+        };
+        // The stage and the bar take 23 columns, the time up to 18.
+        let seen: String = format_counts(&counts).chars().take(80 - 23 - 18).collect();
+        assert!(seen.contains("isolate-outbound n1 n2"), "{seen}");
+    }
+}

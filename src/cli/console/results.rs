@@ -1,0 +1,136 @@
+//! Presents the result of a command: prints it, adds it to the list of runs, and opens it in a browser.
+
+use std::io::ErrorKind;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use itertools::Itertools as _;
+use tribunal_history::campaign::FailureStatus;
+use tribunal_history::{CampaignSummary, Record as _, Report, SweepSummary};
+use tribunal_reports::campaign::SUMMARY_FILE;
+use tribunal_reports::{closing_lines, index};
+use tribunal_runner::outcome::{ExitPolicy, FailOn};
+use tribunal_runner::program::program;
+
+use super::{browser, output, terminal};
+use crate::cli::recorded::rerun;
+
+/// The flags of every command that ends with a verdict and a page.
+#[derive(Clone, Debug, Args)]
+pub struct VerdictArgs {
+    /// Outcomes that cause a non-zero exit code
+    #[arg(
+        hide_short_help = true,
+        long,
+        value_delimiter = ',',
+        default_value = "violation,harness,coverage,inconclusive",
+        value_name = "OUTCOMES"
+    )]
+    fail_on: Vec<FailOn>,
+    /// Open the report in your browser
+    #[arg(long)]
+    open: bool,
+}
+
+impl VerdictArgs {
+    pub fn policy(&self, expect_fail: bool) -> ExitPolicy {
+        ExitPolicy {
+            fail_on: self.fail_on.iter().copied().collect(),
+            expect_fail,
+        }
+    }
+
+    pub fn open_if_requested(&self, page: &Path) {
+        if self.open {
+            open(page);
+        }
+    }
+}
+
+/// Returns a run for each failure of the search, campaign or sweep in `dir`. Any other directory stands for itself.
+pub fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    if !dir.join(SUMMARY_FILE).exists() {
+        return Ok(vec![dir.to_owned()]);
+    }
+
+    if let Ok(sweep) = SweepSummary::load_within(dir, SUMMARY_FILE) {
+        let seeds = if dir.join("report.json").exists() {
+            dir.join("../../simulate").canonicalize()?
+        } else {
+            dir.to_owned()
+        };
+        let names = sweep
+            .failing
+            .iter()
+            .filter_map(|seed| Path::new(seed.dir.as_ref()?).file_name());
+        let runs = names.map(|name| seeds.join(name)).collect_vec();
+        return Ok(if runs.is_empty() { vec![dir.to_owned()] } else { runs });
+    }
+
+    let summary = CampaignSummary::load_within(dir, SUMMARY_FILE)?;
+    let distinct = summary.failures.iter().filter(|failure| {
+        !matches!(failure.status, FailureStatus::Follows | FailureStatus::Gone) && failure.property != "harness"
+    });
+    let runs = distinct
+        .filter_map(|failure| failure.examples.iter().find_map(|run| run.dir.as_deref()))
+        .map(Path::new);
+
+    // The summary may come from another person.
+    let inside = runs.filter(|run| run.components().all(|part| matches!(part, Component::Normal(_))));
+    let runs = inside.unique().map(|run| dir.join(run)).collect_vec();
+    anyhow::ensure!(
+        !runs.is_empty(),
+        "{} has no failing run: {}",
+        dir.display(),
+        summary.headline
+    );
+    Ok(runs)
+}
+
+/// Prints the report that was written to `dir`, as JSON or as its closing lines.
+pub fn print(report: &Report, dir: &Path, json: bool) {
+    if json {
+        return output::record(report);
+    }
+    let repeat = rerun::command(dir, report);
+    let dir = dir.display().to_string();
+    terminal::print_closing(&closing_lines(report, &dir, output::verbosity(), &repeat));
+}
+
+/// Returns the run or campaign that finished last.
+pub fn newest(runs_dir: &Path) -> anyhow::Result<index::Entry> {
+    index::newest(runs_dir).with_context(|| {
+        let dir = runs_dir.display();
+        let program = program();
+        format!("{dir} has no finished runs; start one with `{program} run`, or pass --runs-dir")
+    })
+}
+
+/// Updates `index.html` in the runs directory. A failure is only a warning, since the result itself is safe.
+pub fn update_index(runs_dir: &Path) {
+    match index::update(runs_dir) {
+        // The directory has a page of its own, or no run has created it.
+        Err(error) if !matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {
+            say!(
+                "warning: cannot update the list of runs in {}: {error}",
+                runs_dir.display()
+            );
+        }
+        _ => {}
+    }
+}
+
+/// Updates the list of runs that the run directory `dir` belongs to.
+pub fn add_to_index(dir: &Path) {
+    if let Some(runs_dir) = dir.parent().and_then(Path::parent) {
+        update_index(runs_dir);
+    }
+}
+
+/// Opens a page. A failure is only a warning, so that the exit code still reports the verdict.
+pub fn open(page: &Path) {
+    if let Err(error) = browser::open(page) {
+        say!("warning: {error:#}");
+    }
+}

@@ -1,0 +1,216 @@
+//! `tribunal list`: prints the possible values of flags.
+//!
+//! Scripts get one value on each line, with the name first and its group in brackets. A terminal gets a heading for
+//! each group instead.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use console::{Term, style};
+use itertools::Itertools as _;
+use tribunal_checker::{ConsistencyModel, convergence};
+use tribunal_history::FaultKind;
+use tribunal_nemesis::Script;
+use tribunal_runner::Registry;
+use tribunal_store::defect::{Defect, TimingDefect};
+
+use crate::cli::console::output;
+use crate::cli::values::WorldName;
+use tribunal_world_process::network::PRIVATE_FAULTS;
+use tribunal_world_process::system::shipped::Shipped;
+use tribunal_world_process::system::versions::Versions;
+
+/// Flags of `tribunal list`.
+#[derive(Clone, Debug, Args)]
+pub struct ListArgs {
+    /// What to list
+    #[arg(value_enum)]
+    what: ListTopic,
+    /// List only the faults or defects that exist in this world
+    #[arg(long, value_enum)]
+    world: Option<WorldName>,
+    /// Directory that holds the runs
+    #[arg(long, default_value = "runs", value_name = "DIR")]
+    runs_dir: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ListTopic {
+    /// Your runs and campaigns, newest first
+    Runs,
+    /// Values of --workload
+    Workloads,
+    /// Values of --nemesis
+    Faults,
+    /// Values of --defect, by the workload that finds them
+    Defects,
+    /// Points in the bundled store's code for the fault `crash-at-point`
+    Points,
+    /// Values of `check --spec`
+    Specifications,
+    /// Values of --consistency
+    #[value(alias = "models")]
+    Consistency,
+    /// Values of --system, with what each needs
+    Systems,
+}
+
+/// The group of the names that earlier releases used. It is left out with `--world`, so scripts see each value once.
+const OLD_NAMES: &str = "old name";
+
+struct Row {
+    group: Option<&'static str>,
+    name: String,
+    summary: String,
+}
+
+impl Row {
+    fn in_group(self, group: &'static str) -> Self {
+        let group = Some(group);
+        Self { group, ..self }
+    }
+}
+
+fn row(name: &str, summary: &str) -> Row {
+    Row {
+        group: None,
+        name: name.to_owned(),
+        summary: summary.to_owned(),
+    }
+}
+
+fn old_name(old: &str, new: &str) -> Row {
+    row(old, &format!("now {new}")).in_group(OLD_NAMES)
+}
+
+/// Returns the bundled store, etcd, and the versions of etcd that are installed.
+fn systems() -> Vec<Row> {
+    let mut rows = vec![
+        row("builtin", "the bundled store"),
+        row(
+            "etcd",
+            "the etcd in PATH; `etcd:NAME` or `etcd:/path/to/etcd` selects another binary",
+        ),
+        row(
+            "etcd:VERSION",
+            "any release from 3.5 on, such as etcd:3.6.17; built with Go on first use",
+        ),
+    ];
+    rows.extend(Shipped::ALL.iter().map(|shipped| row(shipped.name, shipped.about)));
+    rows.push(row(
+        "FILE.toml",
+        "your own store, described by a system file; `tribunal init` writes one",
+    ));
+    let built = Versions::of_user().built().into_iter();
+    rows.extend(built.map(|version| row(&format!("etcd:{version}"), "already built")));
+    rows
+}
+
+/// Returns the path of each run, with its verdict, system and workload.
+fn run_rows(runs_dir: &Path) -> Vec<Row> {
+    let entries = tribunal_reports::index::list(runs_dir);
+    let width = entries.iter().map(|entry| entry.verdict.len()).max().unwrap_or(0);
+    let rows = entries.iter().map(|entry| {
+        let summary = format!("{:<width$}  {} on {}", entry.verdict, entry.workload, entry.system);
+        row(&runs_dir.join(&entry.path).display().to_string(), &summary)
+    });
+    rows.collect()
+}
+
+/// Returns the faults of a world, or of all worlds.
+fn faults(world: Option<&str>) -> Vec<Row> {
+    let is_listed = |worlds: &[&str]| world.is_none_or(|world| worlds.contains(&world));
+    let kinds = tribunal_nemesis::catalogue().into_iter();
+    let kinds = kinds.filter(|entry| is_listed(entry.worlds)).map(|entry| {
+        let summary = format!("{}{}", entry.does, availability(entry.kind));
+        row(entry.kind.name(), &summary).in_group(entry.kind.listed_group())
+    });
+    let registry = Registry::default();
+    let custom = registry.faults().iter();
+    let custom = custom.filter(|fault| fault.built_in_kind().is_none() && is_listed(&["process"]));
+    let custom = custom.map(|fault| row(fault.name(), fault.about()).in_group("composed"));
+    let sequences = Script::ALL.map(|script| row(script.name(), script.does()).in_group("sequence"));
+    let renamed = FaultKind::ALL.into_iter();
+    let renamed = renamed.filter(|kind| world.is_none() && kind.name() != kind.stored_name());
+    let renamed = renamed.map(|kind| old_name(kind.stored_name(), kind.name()));
+    kinds.chain(custom).chain(sequences).chain(renamed).collect()
+}
+
+/// Returns a note for a fault that not every run can have, with a space before it.
+pub fn availability(kind: FaultKind) -> &'static str {
+    match kind.declaration().worlds {
+        _ if PRIVATE_FAULTS.contains(&kind) && kind.group() == "link" => " (simulation or private network)",
+        ["simulation"] => " (simulation only)",
+        ["process"] => " (real processes only)",
+        _ => "",
+    }
+}
+
+/// Returns the defects that show in a world, or in any world.
+fn defects(world: Option<&str>) -> Vec<Row> {
+    let defects = Defect::ALL.into_iter();
+    let defects = defects.filter(|defect| world.is_none_or(|world| defect.worlds().contains(&world)));
+    let rows = defects.clone().map(|defect| {
+        let note = match defect.worlds() {
+            ["simulation"] => " (simulation only)",
+            _ => "",
+        };
+        row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
+    });
+    let renamed = defects.filter_map(|defect| Some(old_name(defect.old_name()?, defect.name())));
+    let timing = TimingDefect::ALL.map(|defect| row(defect.name(), defect.summary()).in_group("register"));
+    rows.chain(timing).chain(renamed.filter(|_| world.is_none())).collect()
+}
+
+/// Runs `tribunal list`.
+pub fn run(args: ListArgs) -> u8 {
+    let world = args.world.map(|world| match world {
+        WorldName::Simulation => "simulation",
+        _ => "process",
+    });
+    print(&match args.what {
+        ListTopic::Workloads => Registry::default()
+            .workloads()
+            .iter()
+            .map(|known| row(known.name(), known.about()))
+            .collect(),
+        ListTopic::Faults => faults(world),
+        ListTopic::Defects => defects(world),
+        ListTopic::Points => tribunal_store::points::ALL
+            .iter()
+            .map(|point| {
+                let stalls = if point.lingers { " (can also stall)" } else { "" };
+                row(point.name, &format!("a crash leaves {}{stalls}", point.leaves))
+            })
+            .collect(),
+        ListTopic::Specifications => tribunal_checker::specifications()
+            .iter()
+            .map(|known| row(known.name, known.summary))
+            .collect(),
+        ListTopic::Consistency => ConsistencyModel::all()
+            .map(|model| row(model.name(), model.summary()))
+            .chain([row(convergence::EVENTUAL, convergence::SUMMARY)])
+            .collect(),
+        ListTopic::Systems => systems(),
+        ListTopic::Runs => run_rows(&args.runs_dir),
+    });
+    0
+}
+
+fn print(rows: &[Row]) {
+    let width = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
+    let has_headings = Term::stdout().is_term();
+    for (index, group) in rows.iter().map(|row| row.group).unique().enumerate() {
+        if let Some(group) = group.filter(|_| has_headings) {
+            let gap = if index > 0 { "\n" } else { "" };
+            output::raw(&format!("{gap}{}\n", style(format!("{group}:")).green().bold()));
+        }
+        for Row { name, summary, .. } in rows.iter().filter(|row| row.group == group) {
+            match group {
+                None => answer!("{name:<width$}  {summary}"),
+                Some(_) if has_headings => answer!("  {name:<width$}  {summary}"),
+                Some(group) => answer!("{name:<width$}  [{group}] {summary}"),
+            }
+        }
+    }
+}

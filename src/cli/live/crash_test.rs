@@ -1,0 +1,39 @@
+//! `tribunal crash-test`: tests a node or a cluster against the states that a power failure may leave on its disks.
+
+use clap::Args;
+use tribunal_runner::Registry;
+use tribunal_runner::settings::CrashTestFlags;
+
+use crate::cli::console::results;
+use crate::cli::exit::{Exit, usage};
+use crate::cli::{ignored, run};
+
+/// Flags of `tribunal crash-test`. They are the most useful ones of `tribunal run --crash-test`.
+#[derive(Clone, Debug, Args)]
+#[command(mut_arg("system", |arg| arg.required(true)), mut_arg("time_limit", |arg| arg.visible_alias("budget")))]
+pub struct CrashTestArgs {
+    #[command(flatten)]
+    settings: CrashTestFlags,
+    /// Number of concurrent tests [default: follows the load]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
+    /// Expect a violation: swap exit codes 0 and 1
+    #[arg(long)]
+    expect_fail: bool,
+    #[command(flatten)]
+    verdict: results::VerdictArgs,
+    /// Print the report as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `tribunal crash-test`.
+pub fn run(args: &CrashTestArgs) -> Exit {
+    let settings = args.settings.with_jobs(args.jobs.map(usize::from));
+    let test = settings.test(&Registry::default()).map_err(usage)?;
+    ignored::warn(&settings.ignored_by(&test));
+    let (report, dir) = run::announce_and_run(test, &args.verdict.policy(args.expect_fail), None)?;
+    args.verdict.open_if_requested(&dir.join("report.html"));
+    results::print(&report, &dir, args.json);
+    Ok(report.verdict.exit_code)
+}

@@ -1,0 +1,64 @@
+//! `tribunal demo`: shows how a planted bug is caught.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use tribunal_history::report::RunOutcome;
+use tribunal_reports::shell_word;
+use tribunal_runner::demo::{self, DEFAULT_DEFECT};
+use tribunal_runner::outcome::ExitPolicy;
+use tribunal_runner::program::program;
+use tribunal_runner::{Registry, RunConfig};
+
+use crate::cli::console::results;
+use crate::cli::exit::{Exit, usage};
+use crate::cli::run::announce_and_run;
+
+/// Flags of `tribunal demo`.
+#[derive(Clone, Debug, Args)]
+pub struct DemoArgs {
+    /// Bug to plant; see `tribunal list defects`
+    #[arg(long, default_value = DEFAULT_DEFECT, value_name = "NAME")]
+    defect: String,
+    /// Directory that holds the runs
+    #[arg(long, default_value = "runs", value_name = "DIR")]
+    runs_dir: PathBuf,
+    /// Open the report in your browser
+    #[arg(long)]
+    open: bool,
+}
+
+/// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
+pub fn run(args: DemoArgs) -> Exit {
+    let [usual, slow] = demo::runs(&args.defect, &args.runs_dir);
+    let test = |config: &RunConfig| config.test(&Registry::default()).map_err(usage);
+    let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
+        "runs" => String::new(),
+        other => format!(" --runs-dir {}", shell_word(other)),
+    };
+    let first = test(&usual)?;
+    status!(
+        "Testing the bundled store with the planted bug `{}`. This run is meant to fail.",
+        args.defect
+    );
+    let (mut report, mut dir) = announce_and_run(first, &ExitPolicy::new(true), None)?;
+    if args.defect == DEFAULT_DEFECT && report.findings.is_empty() && report.verdict.outcome != RunOutcome::Interrupted
+    {
+        status!("No client saw the bug, which happens on a busy machine. Trying again with longer timeouts.");
+        (report, dir) = announce_and_run(test(&slow)?, &ExitPolicy::new(true), None)?;
+    }
+    match (report.verdict.exit_code, args.open) {
+        (0, false) => status!(
+            "Tribunal caught the bug. To see how, run: {} report --open{runs_dir}",
+            program()
+        ),
+        (0, true) => status!("Tribunal caught the bug."),
+        (1, _) => status!("The bug did not show this time, because timing varies between runs. Try again."),
+        _ => {}
+    }
+    if args.open {
+        results::open(&dir.join("report.html"));
+    }
+    results::print(&report, &dir, false);
+    Ok(report.verdict.exit_code)
+}

@@ -1,0 +1,78 @@
+//! `tribunal maelstrom`: tests nodes that were written for Maelstrom, with the flags of its tutorials.
+
+use clap::{Args, Subcommand};
+use tribunal_history::report::RunOutcome;
+use tribunal_runner::batch::{StopRule, in_turn};
+use tribunal_runner::outcome::{ExitPolicy, exit_code};
+use tribunal_runner::settings::maelstrom::{MaelstromSettings, workload};
+use tribunal_workload::maelstrom::Kind;
+use tribunal_world_maelstrom::{example, journal};
+
+use crate::cli::console::{output, results};
+use crate::cli::exit::{Exit, Fatal, usage};
+use crate::cli::run::with_progress;
+
+/// Flags of `tribunal maelstrom`.
+#[derive(Clone, Debug, Args)]
+pub struct MaelstromArgs {
+    #[command(subcommand)]
+    verb: MaelstromCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum MaelstromCommand {
+    /// Start the nodes, send them concurrent requests, and check the history
+    Test(Box<TestArgs>),
+    /// Run an example node, to try out a test
+    Node {
+        /// Workload to serve, as in `tribunal maelstrom test`
+        #[arg(short, long, value_parser = workload(), hide_possible_values = true, value_name = "NAME")]
+        workload: Kind,
+        /// Include a bug that is typical for this workload
+        #[arg(long)]
+        wrong: bool,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+struct TestArgs {
+    /// Number of tests; stops at the first one that does not pass
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
+    test_count: u32,
+    /// Print the report as one JSON object
+    #[arg(long)]
+    json: bool,
+    /// Open the report of the last test in your browser
+    #[arg(long)]
+    open: bool,
+    #[command(flatten)]
+    settings: MaelstromSettings,
+}
+
+/// Runs `tribunal maelstrom`.
+pub fn run(args: &MaelstromArgs) -> Exit {
+    let args = match &args.verb {
+        MaelstromCommand::Test(args) => args,
+        MaelstromCommand::Node { workload, wrong } => {
+            example::run(*workload, *wrong);
+            return Ok(0);
+        }
+    };
+    let totals = in_turn(1..=args.test_count, StopRule::UnlessPassed, |&round, _| {
+        let test = args.settings.test(|line| say!("{line}")).map_err(usage)?;
+        if args.test_count > 1 {
+            status!("test {round} of {}", args.test_count);
+        }
+        status!("seed {}", test.seed());
+        let (report, dir) = with_progress(test, &ExitPolicy::default(), None)?;
+        if !args.json && !output::is_quiet() {
+            answer!("messages: {}", dir.join(journal::DRAWING).display());
+        }
+        if args.open && (report.verdict.outcome != RunOutcome::Pass || round == args.test_count) {
+            results::open(&dir.join("report.html"));
+        }
+        results::print(&report, &dir, args.json);
+        Ok::<_, Fatal>(report.verdict.outcome)
+    })?;
+    Ok(exit_code(totals.outcome()))
+}

@@ -1,0 +1,7 @@
+//! Commands that take a recorded run, and show, repeat or reduce it.
+
+pub(super) mod replay;
+pub(super) mod report;
+pub(super) mod rerun;
+pub(super) mod reseed;
+pub(super) mod shrink;

@@ -1,0 +1,460 @@
+//! `tribunal rerun`: repeats any run directory.
+//!
+//! It works out the command that repeats the run, prints it, and replaces this process with it. The directory may come
+//! from another person, so a command that could start a program or write a file needs `--trust`.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use clap::Args;
+use itertools::Itertools as _;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Manifest, Record as _, Report};
+use tribunal_reports::{plural, shell_word};
+use tribunal_runner::RunConfig;
+use tribunal_runner::campaigns::Regression;
+use tribunal_runner::outcome::exit_code;
+use tribunal_runner::program::{self, program};
+use tribunal_runner::record::PLAN_FILE;
+use tribunal_runner::settings::secrets::redact_argument;
+use tribunal_world_process::System;
+
+use crate::cli::console::{output, results};
+use crate::cli::exit::{Exit, usage};
+
+/// The flags of `tribunal rerun` and `tribunal shrink` that choose a run.
+#[derive(Clone, Debug, Args)]
+pub struct RunChoice {
+    /// Directory of a run, a search or a campaign [default: the newest]
+    dir: Option<PathBuf>,
+    /// Allow starting the programs that the run names, such as those of a system file
+    #[arg(long)]
+    trust: bool,
+    /// Test this system instead, for example a version with a fix
+    #[arg(long, value_name = "SYSTEM")]
+    pub(in crate::cli) system: Option<String>,
+    /// Directory that holds the runs [default: runs; `rerun DIR` writes next to DIR]
+    #[arg(long, value_name = "DIR")]
+    runs_dir: Option<PathBuf>,
+    /// Open the report in your browser
+    #[arg(long)]
+    pub(in crate::cli) open: bool,
+}
+
+impl RunChoice {
+    /// Returns the directory that holds the runs.
+    pub fn runs_dir(&self) -> &Path {
+        self.runs_dir.as_deref().unwrap_or(Path::new("runs"))
+    }
+
+    /// Returns the chosen run, or a run for each failure of the chosen search or campaign. There is at least one.
+    fn dirs(&self) -> anyhow::Result<Vec<PathBuf>> {
+        if let Some(dir) = &self.dir {
+            return results::failing_runs(dir);
+        }
+        let dir = self.runs_dir().join(results::newest(self.runs_dir())?.path);
+        status!("using the newest run, {}", dir.display());
+        results::failing_runs(&dir)
+    }
+
+    /// Returns the first of [`RunChoice::dirs`], and names the others.
+    pub fn dir(&self) -> anyhow::Result<PathBuf> {
+        let mut dirs = self.dirs()?;
+        let first = dirs.remove(0);
+        if !dirs.is_empty() {
+            status!("using the first of {} failures; the next ones are in:", dirs.len() + 1);
+            for dir in dirs.iter().take(OTHER_FAILURES_SHOWN) {
+                status!("  {}", dir.display());
+            }
+        }
+        Ok(first)
+    }
+
+    /// Returns the settings that repeat the run in `dir`.
+    pub fn settings(&self, dir: &Path) -> anyhow::Result<RunConfig> {
+        let mut command = RerunCommand::load(dir, dir, None)?;
+        ensure!(
+            matches!(command.kind, RunKind::Processes | RunKind::Simulation),
+            "`{} run` did not make it",
+            program()
+        );
+        command.replace_system(self)?;
+        command.require_trust(self.trust)?;
+        let system = self.system.iter().map(|system| format!("--system={system}"));
+        let mut settings = RunConfig::parse_words(system.chain(command.untrusted))?;
+        settings.write_into(self.runs_dir().to_owned());
+        settings.repeating(dir)
+    }
+}
+
+/// Flags of `tribunal rerun`.
+#[derive(Clone, Debug, Args)]
+pub struct RerunArgs {
+    #[command(flatten)]
+    run: RunChoice,
+    /// Repeat the run this many times; only runs on real processes vary
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
+    repeat: Option<u32>,
+    /// Measure how often the failure recurs, and add it to this campaign file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dry_run", "flags", "open"])]
+    save: Option<PathBuf>,
+    /// Print the command that repeats the run, but do not run it
+    #[arg(long)]
+    dry_run: bool,
+    /// More flags for that command, such as --fail-fast
+    #[arg(last = true, value_name = "FLAGS")]
+    flags: Vec<String>,
+}
+
+/// The kinds of runs, by the way in which they are repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RunKind {
+    /// `tribunal replay`.
+    Simulation,
+    /// `tribunal run --from`.
+    Processes,
+    /// The recorded `tribunal maelstrom test`.
+    Maelstrom,
+    /// The recorded `tribunal check`, `explore`, `quorum` or `simulate`.
+    Recorded,
+}
+
+/// What a run directory says about repeating it.
+struct RerunCommand {
+    kind: RunKind,
+    /// The arguments of `tribunal`.
+    words: Vec<String>,
+    /// The arguments that could start a program or write a file, with their flags.
+    untrusted: Vec<String>,
+}
+
+/// Number of runs with which `--save` measures the rate of a failure, unless `--repeat` sets it.
+const MEASURING_RUNS: u32 = 5;
+
+const OTHER_FAILURES_SHOWN: usize = 10;
+
+/// The file that marks the directory of a finding whose crash state can be started again.
+const CRASH_STATE_FILE: &str = "crash-state.json";
+
+/// The commands that are repeated as they were recorded.
+const RECORDED: [&str; 4] = ["check", "explore", "quorum", "simulate"];
+
+/// Their flags that neither start a program nor write a file.
+const HARMLESS: &str = "spec initial consistency mapping layer nodes terms entries no-pre-vote defect steps seed seeds recall \
+    system time-limit workload keys value-bytes concurrency rate nemesis nemesis-interval heartbeat-interval \
+    election-timeout old-copies slow-links";
+
+impl RerunCommand {
+    /// Reads the recipe of the run in `dir`. The command refers to it as `path`. A killed run has no report.
+    fn load(dir: &Path, path: &Path, report: Option<&Report>) -> anyhow::Result<Self> {
+        let path = path.to_str().context("its path is not valid UTF-8")?;
+        let recipe = |kind, words, untrusted| Ok(Self { kind, words, untrusted });
+        if dir.join(PLAN_FILE).exists() {
+            return recipe(
+                RunKind::Simulation,
+                vec!["replay".to_owned(), path.to_owned()],
+                Vec::new(),
+            );
+        }
+        let recorded = report.and_then(|report| report.commands.first());
+        if let Some(command) = recorded.filter(|command| command.contains(" cargo test")) {
+            bail!("a Rust test made this run; repeat it with: {command}");
+        }
+        if dir.join("run.json").exists() {
+            let manifest = Manifest::load_within(dir, "run.json")?;
+            if !manifest.config.contains_key("seed")
+                && let Some(words) = starting_at(&manifest.argv, &["maelstrom"])
+            {
+                let words = without_flags(words, &["--runs-dir", "--test-count"]);
+                return recipe(RunKind::Maelstrom, words, vec![format!("--bin={}", manifest.system)]);
+            }
+            let programs = [("system", ""), ("upgrade-to", "etcd:")]
+                .into_iter()
+                .filter_map(|(flag, prefix)| {
+                    let value = manifest.config.get(flag)?;
+                    let system = format!("{prefix}{}", value.trim_start_matches(prefix));
+                    System::names_program(&system).then(|| format!("--{flag}={value}"))
+                });
+            let repeated = ["url", "etcd-flag"].into_iter().flat_map(|flag| {
+                let values = manifest.config.get(flag).into_iter().flat_map(|values| values.lines());
+                values.map(move |value| format!("--{flag}={value}"))
+            });
+            let untrusted: Vec<String> = programs.chain(repeated).collect();
+            let words = ["run", "--from", path].map(str::to_owned).into_iter();
+            return recipe(RunKind::Processes, words.chain(untrusted.clone()).collect(), untrusted);
+        }
+        let Some(command) = recorded else {
+            bail!("it is not a run directory; `{} list runs` shows yours", program());
+        };
+        let words = shlex::split(command).unwrap_or_default();
+        let words = starting_at(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
+        recipe(RunKind::Recorded, words.to_vec(), untrusted_flags(words))
+    }
+
+    /// Removes the recorded system if `--system` names another one.
+    fn replace_system(&mut self, choice: &RunChoice) -> anyhow::Result<()> {
+        if choice.system.is_none() {
+            return Ok(());
+        }
+        if self.kind != RunKind::Processes && self.words[0] != "quorum" {
+            bail!("--system does not apply to `{} {}`", program(), self.words[0]);
+        }
+        self.words = without_flags(&self.words, &["--system", "--url"]);
+        self.untrusted
+            .retain(|flag| !flag.starts_with("--system=") && !flag.starts_with("--url="));
+        Ok(())
+    }
+
+    fn require_trust(&self, is_trusted: bool) -> anyhow::Result<()> {
+        if is_trusted || self.untrusted.is_empty() {
+            return Ok(());
+        }
+        let flags = self.untrusted.iter().map(|flag| shell_word(flag)).join(" ");
+        let risk = match flags.contains("--url=") {
+            true => "gets your credentials",
+            false => "can start a program",
+        };
+        bail!("it would use {flags}, which {risk}; if you trust this directory, add --trust")
+    }
+
+    /// Applies the flags of `tribunal rerun`. The new run goes into `runs_dir`, under `name` if that is known.
+    fn apply(&mut self, args: &RerunArgs, runs_dir: &Path, name: Option<&str>) -> anyhow::Result<()> {
+        self.replace_system(&args.run)?;
+        self.require_trust(args.run.trust || args.dry_run)?;
+        let mut flags = Vec::from_iter(args.run.system.iter().map(|system| format!("--system={system}")));
+        let is_renamed = args.flags.iter().any(|flag| flag.starts_with("--name"));
+        let name = name.filter(|name| self.kind == RunKind::Processes && *name != "run" && !is_renamed);
+        let name = name.map(|name| format!("--name={name}"));
+        flags.extend(name.filter(|flag| RunConfig::parse_words([flag.clone()]).is_ok()));
+        match (self.kind, args.repeat) {
+            (_, None) => {}
+            (RunKind::Processes, Some(count)) => flags.push(format!("--repeat={count}")),
+            (RunKind::Maelstrom, Some(count)) => flags.push(format!("--test-count={count}")),
+            (_, Some(_)) => say!("warning: --repeat has no effect: only workloads on real processes vary"),
+        }
+        if self.kind != RunKind::Simulation && runs_dir != Path::new("runs") {
+            flags.push(format!("--runs-dir={}", runs_dir.display()));
+        }
+        match self.kind {
+            RunKind::Simulation if args.run.open => say!("warning: --open has no effect: a replay writes no report"),
+            _ => flags.extend(args.run.open.then(|| "--open".to_owned())),
+        }
+        flags.extend(output::flags().into_iter().chain(args.flags.iter().cloned()));
+        let end = self
+            .words
+            .iter()
+            .position(|word| word == "--")
+            .unwrap_or(self.words.len());
+        self.words.splice(end..end, flags);
+        Ok(())
+    }
+
+    /// Returns the directory in which the run was started, if its relative paths do not exist in the current one. Runs
+    /// are written below that directory by default, so it is searched among the ancestors of `dir`.
+    fn working_directory<'a>(&self, dir: &'a Path) -> Option<&'a Path> {
+        let history = self.words.last().filter(|_| self.words[0] == "check");
+        let values = self.untrusted.iter().filter_map(|flag| Some(flag.split_once('=')?.1));
+        let values = values
+            .flat_map(|value| value.split(':'))
+            .chain(history.map(String::as_str));
+        let paths: Vec<&Path> = values.map(Path::new).filter(|path| path.is_relative()).collect();
+        let has_paths = |base: &Path| paths.iter().any(|path| base.join(path).is_file());
+        let ancestor = dir.ancestors().skip(1).find(|base| has_paths(base));
+        ancestor.filter(|_| !has_paths(Path::new(".")))
+    }
+}
+
+/// Runs `tribunal rerun`.
+pub fn run(args: &RerunArgs) -> Exit {
+    if let Some(campaign) = &args.save {
+        return save(args, campaign).map_err(usage);
+    }
+
+    let dir = args.run.dir().map_err(usage)?;
+    let prepared = prepare(args, &dir).with_context(|| format!("cannot repeat {}", dir.display()));
+    let (words, working_directory) = prepared.map_err(usage)?;
+    let shown = words.iter().map(|word| shell_word(&redact_argument(word))).join(" ");
+    let mut line = format!("{} {shown}", program());
+    let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
+    if let Some(directory) = working_directory {
+        line = format!("cd {} && {line}", shell_word(&directory.to_string_lossy()));
+        command.current_dir(directory);
+    }
+    if args.dry_run {
+        answer!("{line}");
+        return Ok(0);
+    }
+    status!("running: {line}");
+    let error = command.args(words).env(program::VARIABLE, program()).exec();
+    Err(anyhow!(error).context("cannot start the run").into())
+}
+
+/// Adds each of the chosen failures to a campaign file.
+fn save(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
+    let file = shell_word(&campaign.to_string_lossy());
+    for mut dir in args.run.dirs()? {
+        // A fixed store writes other files, so the whole crash test is kept in place of one state.
+        if dir.join(CRASH_STATE_FILE).exists() {
+            dir.push("../..");
+        }
+
+        let context = || format!("cannot save {}", dir.display());
+        let settings = args.run.settings(&dir).with_context(context)?;
+        let mut regression = Regression::new(&dir, &settings, campaign).with_context(context)?;
+        let name = regression.name().to_owned();
+        if regression.is_saved()? {
+            answer!("{file} already has {name}");
+            continue;
+        }
+
+        let measured = regression.measure(args.repeat.unwrap_or(MEASURING_RUNS), &mut crate::cli::run::Terminal);
+        let Some(rate) = measured.with_context(context)? else {
+            return Ok(exit_code(RunOutcome::Interrupted));
+        };
+        regression.save(rate)?;
+
+        if rate.failed == 0 {
+            say!(
+                "warning: {name} did not recur, so its test may miss it; unless it is already fixed, remove the table and raise --repeat"
+            );
+        }
+        let repetitions = plural(rate.repetitions().into(), "run");
+        answer!(
+            "added {name} to {file} with {repetitions}; it recurred in {} of {}",
+            rate.failed,
+            rate.runs
+        );
+    }
+    answer!("next, run: {} campaign {file}", program());
+    Ok(0)
+}
+
+/// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.
+fn prepare(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
+    let mut absolute = dir.canonicalize()?;
+    let finding = absolute.join(CRASH_STATE_FILE).exists().then(|| absolute.clone());
+    if finding.is_some() {
+        absolute = absolute.join("../..").canonicalize()?;
+    }
+    let report = Report::load_within(&absolute, "report.json").ok();
+    let elsewhere = RerunCommand::load(&absolute, dir, report.as_ref())?;
+    let elsewhere = elsewhere
+        .working_directory(&absolute)
+        .filter(|_| args.run.system.is_none());
+    let start = elsewhere.map_or_else(std::env::current_dir, |directory| Ok(directory.to_owned()))?;
+    let relative = |path: &Path| match path.strip_prefix(&start) {
+        Ok(rest) => Path::new(".")
+            .join(rest)
+            .components()
+            .skip(usize::from(path != start))
+            .collect(),
+        Err(_) => path.to_owned(),
+    };
+    let own_runs_dir = absolute
+        .ancestors()
+        .nth(2)
+        .filter(|runs| tribunal_reports::index::exists(runs));
+    let runs_dir = match (&args.run.runs_dir, own_runs_dir) {
+        (Some(given), _) => relative(&std::path::absolute(given)?),
+        (None, Some(own)) => relative(own),
+        (None, None) => PathBuf::from("runs"),
+    };
+    let mut recipe = RerunCommand::load(&absolute, &relative(&absolute), report.as_ref())?;
+    // Another version of the system would write other files, so it gets the whole test.
+    let first_finding = || first_cluster_state(&absolute).filter(|_| args.run.system.is_none());
+    if let Some(finding) = finding.or_else(first_finding) {
+        let flag = format!("--crash-state={}", relative(&finding).display());
+        recipe.words.push(flag.clone());
+        recipe.untrusted.push(flag);
+    }
+    let name = own_runs_dir.and_then(|_| absolute.parent()?.file_name()?.to_str());
+    recipe.apply(args, &runs_dir, name)?;
+    Ok((recipe.words, elsewhere.map(Path::to_owned)))
+}
+
+/// Returns the first finding of a cluster's crash test. Another tour might take minutes to reach such a state again.
+fn first_cluster_state(dir: &Path) -> Option<PathBuf> {
+    let finding = dir.join("findings/1");
+    (finding.join(CRASH_STATE_FILE).exists() && finding.join("n1").exists()).then_some(finding)
+}
+
+/// Returns the command that repeats the run in `dir`, for the closing lines.
+pub fn command(dir: &Path, report: &Report) -> String {
+    let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
+    match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
+        (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_state(dir).is_some() => command + " --trust",
+        (Err(_), Some(recorded)) => recorded.clone(),
+        _ => command,
+    }
+}
+
+/// Returns the words from the first of these commands on. What comes before is the program and its global flags.
+fn starting_at<'a>(words: &'a [String], commands: &[&str]) -> Option<&'a [String]> {
+    let start = words.iter().position(|word| commands.contains(&word.as_str()))?;
+    Some(&words[start..])
+}
+
+/// Removes flags together with their values. Words after `--` belong to another program, and are kept.
+fn without_flags(words: &[String], flags: &[&str]) -> Vec<String> {
+    let mut kept = Vec::new();
+    let mut words = words.iter().cloned();
+    while let Some(word) = words.next() {
+        match word.split_once('=') {
+            None if word == "--" => kept.extend([word].into_iter().chain(words.by_ref())),
+            None if flags.contains(&word.as_str()) => drop(words.next()),
+            Some((flag, _)) if flags.contains(&flag) => {}
+            _ => kept.push(word),
+        }
+    }
+    kept
+}
+
+/// Returns the flags of a recorded command that are not known to be harmless, each as `--flag=value`.
+fn untrusted_flags(words: &[String]) -> Vec<String> {
+    let flags = words.iter().enumerate().filter_map(|(index, word)| {
+        let next = words.get(index + 1).map_or("", String::as_str);
+        let (flag, value) = word.split_once('=').unwrap_or((word.as_str(), next));
+        let is_harmless = match flag.strip_prefix("--") {
+            Some("system") => !System::names_program(value),
+            Some(name) => HARMLESS.split(' ').any(|harmless| harmless == name),
+            None => !flag.starts_with('-') || flag == "-" || flag.parse::<i64>().is_ok(),
+        };
+        (!is_harmless).then(|| format!("{flag}={value}"))
+    });
+    flags.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        shlex::split(line).expect("valid quoting")
+    }
+
+    #[test]
+    fn only_harmless_flags_need_no_trust() {
+        for (line, expected) in [
+            ("check --spec register --initial -1 h.jsonl", ""),
+            ("explore validate --seeds 1..3 --time-limit=5s", ""),
+            ("quorum --nodes 1..3 --system etcd:3.6.17", ""),
+            ("quorum --system etcd:./etcd", "--system=etcd:./etcd"),
+            ("quorum --system=a.toml", "--system=a.toml"),
+            ("check --model ./m.py h.jsonl", "--model=./m.py"),
+            ("check h.jsonl --export edn --out=x", "--export=edn --out=x"),
+        ] {
+            assert_eq!(untrusted_flags(&words(line)).join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn flags_of_the_tested_program_are_kept() {
+        let kept = without_flags(
+            &words("test --runs-dir a --rate 5 --runs-dir=b -- --runs-dir c"),
+            &["--runs-dir"],
+        );
+        assert_eq!(kept.join(" "), "test --rate 5 -- --runs-dir c");
+    }
+}

@@ -1,0 +1,203 @@
+//! `tribunal shrink`: shrinks a failing run until it is small enough to read.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Fault, Manifest, Record as _, Report, SimulatedPlan, Step};
+
+use super::rerun;
+use crate::cli::console::{results, terminal};
+use crate::cli::exit::{Exit, usage};
+use crate::cli::process::interrupt;
+use crate::cli::run::Terminal;
+use crate::cli::say_if_slow;
+use crate::cli::values::positive_duration;
+use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
+use tribunal_runner::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
+use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
+use tribunal_runner::verdict::counted;
+use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
+
+/// Flags of `tribunal shrink`.
+#[derive(Clone, Debug, Args)]
+pub struct ShrinkArgs {
+    #[command(flatten)]
+    run: rerun::RunChoice,
+    /// Time limit [default: 60s for a simulated run, 15m for real processes]
+    #[arg(long, value_parser = positive_duration, value_name = "TIME")]
+    budget: Option<Duration>,
+}
+
+impl ShrinkArgs {
+    fn print_closing_lines(&self, dir: &Path, repeat: &str, verdict: &str) {
+        let page = dir.join("report.html");
+        if self.run.open {
+            results::open(&page);
+        }
+        terminal::print_closing(&format!("report: {}\nrepeat: {repeat}\n{verdict}", page.display()));
+    }
+}
+
+/// Default time limits for simulated runs and for runs on processes.
+const BUDGETS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(15 * 60)];
+
+/// Directory of the smaller runs, below that of all runs.
+const FOLDER: &str = "shrink";
+
+const NEEDS_NO_FAULTS: &str = "the failure occurs without any injected fault";
+
+/// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
+pub fn run(args: ShrinkArgs) -> Exit {
+    let dir = args.run.dir().map_err(usage)?;
+    let rejected = |error: anyhow::Error| usage(error.context(format!("cannot shrink {}", dir.display())));
+    if !processes::is_process_run(&dir) {
+        return Ok(shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?)?);
+    }
+    if Manifest::load_within(&dir, "run.json")?
+        .config
+        .contains_key("crash-test")
+    {
+        let report = Report::load_within(&dir, "report.json").map_err(usage)?;
+        answer!("nothing to shrink: a crash test has already reduced each finding to its simplest state");
+        args.print_closing_lines(
+            &dir,
+            &rerun::command(&dir, &report),
+            &format!("{}  {}", tribunal_reports::verdict(&report), report.verdict.headline),
+        );
+        return Ok(0);
+    }
+
+    let budget = args.budget.unwrap_or(BUDGETS[1]);
+    let settings = args.run.settings(&dir).map_err(rejected)?;
+    let shrunk = processes::shrink_with(&dir, &settings, budget, &mut Terminal);
+    let Some(shrunk) = shrunk.map_err(rejected)? else {
+        return Ok(exit_code(RunOutcome::Interrupted));
+    };
+    let runs = counted(shrunk.runs as usize, "run");
+    let Some((headline, dir)) = &shrunk.failure else {
+        answer!("INCONCLUSIVE  the failure did not recur in {runs}; raise --budget to try more");
+        return Ok(exit_code(RunOutcome::Inconclusive));
+    };
+    let [before, after] = [
+        (shrunk.faults_before, shrunk.triggers_before),
+        (shrunk.steps.len(), shrunk.triggers.len()),
+    ]
+    .map(|(faults, triggers)| match shrunk.triggers_before {
+        0 => counted(faults, "fault"),
+        _ => format!("{} and {}", counted(faults, "fault"), counted(triggers, "trigger")),
+    });
+    let failed = shrunk.confirmed;
+    let of = shrunk.confirmations;
+    answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
+    print_faults(&shrunk.steps);
+    for trigger in &shrunk.triggers {
+        answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
+    }
+    if shrunk.steps.is_empty() && shrunk.triggers.is_empty() {
+        answer!("{NEEDS_NO_FAULTS}");
+    } else if shrunk.ran_out_of_time() {
+        answer!("the budget ran out, so some of these faults may be unnecessary; raise --budget to go on");
+    } else {
+        answer!(
+            "removing any one of these faults gave {} passes in a row",
+            processes::TRIES
+        );
+    }
+    args.print_closing_lines(dir, shrunk.command(), &format!("FAIL  {headline}"));
+    Ok(0)
+}
+
+fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
+    run_dir::writable(args.run.runs_dir(), FOLDER)?;
+    if args.run.system.is_some() {
+        say!("warning: --system has no effect: a simulation always runs the bundled store");
+    }
+    say_if_slow("shrinking");
+    let policy = ExitPolicy::default();
+    let interrupted = interrupt::flag()?;
+    let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
+    let tried = |run: InMemoryRun| TrialRun {
+        report: run.report,
+        events: run.events,
+        clients: run.clients,
+    };
+    let original = test.simulation_record().context("the run was not simulated")?;
+    let first = tried(run_in_memory(&test, &policy, RunOptions::new(&interrupted)));
+    let Some(mode) = chosen(&first.report) else {
+        say!(
+            "error: nothing to shrink, because the run does not fail: {}",
+            first.report.verdict.headline
+        );
+        return Ok(EXIT_USAGE);
+    };
+    status!("failure: {}", first.report.verdict.headline);
+    status!("shrinking while preserving the violation of {}", mode.property);
+    let shrunk = shrink(&original, &first, |smaller: &SimulatedPlan, property: &str| {
+        if Instant::now() >= deadline || interrupted.load(Ordering::SeqCst) {
+            return None;
+        }
+        let options = RunOptions::until_violated(property, &interrupted);
+        let run = run_in_memory(&test.replaying(smaller).ok()?, &policy, options);
+        // A run that was cut short proves nothing.
+        (!interrupted.load(Ordering::SeqCst)).then(|| tried(run))
+    });
+    let shrunk = shrunk.context("the run does not fail")?;
+    let mut test = test.replaying(&shrunk.plan)?;
+    test.write_into(args.run.runs_dir(), FOLDER);
+    let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &interrupted, false)?;
+    if failure_modes(&report)
+        .iter()
+        .all(|other| other.property != mode.property)
+    {
+        bail!(
+            "the smaller run in {} does not fail in the same way; this is a bug in Tribunal",
+            dir.display()
+        );
+    }
+    answer!(
+        "from {} to {} in {}",
+        describe_size(shrunk.before),
+        describe_size(shrunk.after),
+        counted(shrunk.runs as usize, "run")
+    );
+    print_faults(&shrunk.plan.schedule.steps);
+    if shrunk.plan.schedule.steps.is_empty() {
+        answer!("{NEEDS_NO_FAULTS}");
+    }
+    results::update_index(args.run.runs_dir());
+    args.print_closing_lines(
+        &dir,
+        &rerun::command(&dir, &report),
+        &format!("FAIL  {}", report.verdict.headline),
+    );
+    Ok(0)
+}
+
+/// Prints the faults that are left.
+fn print_faults(steps: &[Step]) {
+    for (index, step) in steps.iter().enumerate() {
+        let fault = match &step.fault {
+            Fault::Recorded { name } => name.clone(),
+            fault => fault.to_string(),
+        };
+        answer!(
+            "  fault {}: {fault} at {:.1} s for {:.1} s",
+            index + 1,
+            step.at_ms as f64 / 1e3,
+            step.duration_ms as f64 / 1e3
+        );
+    }
+}
+
+fn describe_size(size: RunSize) -> String {
+    format!(
+        "{}, {} and {}",
+        counted(size.faults, "fault"),
+        counted(size.clients, "client"),
+        counted(size.operations, "operation")
+    )
+}

@@ -1,0 +1,4 @@
+//! Commands that operate the bundled store.
+
+pub(super) mod node;
+pub(super) mod snapshot;

@@ -1,0 +1,96 @@
+//! `tribunal snapshot`: creates a data directory from a saved snapshot, with the flags of `etcdctl snapshot restore`.
+
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use clap::{ArgAction, Args, Subcommand};
+use tribunal_store::real::{RestoreConfig, RestoreError, restore_with_bump};
+
+use super::node::initial_cluster;
+use crate::cli::exit::{Exit, usage};
+use crate::cli::process::interrupt::block_on;
+use tribunal_reports::shell_word;
+use tribunal_runner::program::program;
+
+/// The subcommands of `tribunal snapshot`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum SnapshotVerb {
+    /// Create the data directory of a new cluster member from a snapshot
+    ///
+    /// Restore every member from the same file, then start them all with `tribunal node`. The file must come from
+    /// `etcdctl snapshot save`, run against this store or etcd.
+    Restore(RestoreArgs),
+}
+
+/// Flags of `tribunal snapshot restore`.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArgs {
+    /// File written by `etcdctl snapshot save`
+    #[arg(value_name = "FILE")]
+    snapshot: PathBuf,
+    /// Name of this member
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// Data directory, which must be empty or not exist [default: NAME.etcd]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// URLs to advertise to other members
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "http://127.0.0.1:2380",
+        value_name = "URLS"
+    )]
+    initial_advertise_peer_urls: Vec<String>,
+    /// Members of the new cluster: NAME=URL,NAME=URL,… [default: only this member]
+    #[arg(long, value_delimiter = ',', value_name = "MEMBERS")]
+    initial_cluster: Vec<String>,
+    /// Token that distinguishes this cluster from others
+    #[arg(long, default_value = "tribunal-cluster", value_name = "TOKEN")]
+    initial_cluster_token: String,
+    /// Accept a file without a hash, such as one copied from etcd's data directory
+    #[arg(long)]
+    skip_hash_check: bool,
+    /// Add this to the revision, so that it exceeds any that clients have seen; use the same amount on every member
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1 << 62), value_name = "AMOUNT")]
+    bump_revision: u64,
+    /// Compact all revisions before the bumped one, so that watchers discard their caches; required with --bump-revision
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", value_name = "BOOL")]
+    mark_compacted: bool,
+}
+
+/// Runs `tribunal snapshot`.
+pub fn run(verb: SnapshotVerb) -> Exit {
+    let SnapshotVerb::Restore(args) = verb;
+    if args.mark_compacted != (args.bump_revision > 0) {
+        return Err(usage(anyhow!(
+            "--mark-compacted and a --bump-revision above 0 must be given together"
+        )));
+    }
+    let cluster = initial_cluster(&args.initial_cluster, &args.name, &args.initial_advertise_peer_urls);
+    let config = RestoreConfig {
+        data_dir: args.data_dir.unwrap_or_else(|| format!("{}.etcd", args.name).into()),
+        snapshot: args.snapshot,
+        name: args.name,
+        advertise_peer_urls: args.initial_advertise_peer_urls,
+        initial_cluster: cluster.map_err(usage)?,
+        cluster_token: args.initial_cluster_token,
+        skips_hash_check: args.skip_hash_check,
+    };
+    tribunal_store::real::Logging::default().install()?;
+    let restored =
+        block_on(restore_with_bump(&config, args.bump_revision)).map_err(|error| match error.downcast_ref() {
+            None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
+            Some(_) => usage(error),
+        })?;
+    answer!(
+        "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",
+        restored.keys,
+        restored.revision,
+        config.data_dir.display(),
+        program(),
+        shell_word(&config.name),
+        shell_word(&config.data_dir.to_string_lossy()),
+    );
+    Ok(0)
+}
