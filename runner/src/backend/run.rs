@@ -70,7 +70,8 @@ pub(crate) async fn run_test(
         LogCapture::start(dir.path(), move || history_clock.elapsed())
     });
 
-    // Both Ctrl-C and harness errors set `stop`. Only Ctrl-C sets `interrupted`, which the verdict reports.
+    // Ctrl-C and harness errors set `stop`, and so can a node's crash or diverged replicas. Only Ctrl-C sets
+    // `interrupted`, which decides the outcome unless there is a violation or a harness error.
     let stop = Arc::<AtomicBool>::default();
     let interrupted = Arc::<AtomicBool>::default();
     ToolRuntime::spawn({
@@ -159,6 +160,7 @@ fn start_online_checks(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
         return None;
     }
 
+    // Only the first check can run periodically, and only if it has a specification.
     let history = run.dir.path().join("history.jsonl");
     let periodic = checks.specification();
     for check in checks.history.iter().skip(usize::from(periodic.is_some())) {

@@ -57,6 +57,7 @@ impl Test {
         let mut config = config.clone();
         let mut registry = registry.clone();
         let mut selection = selection.clone();
+
         if config.crash_test {
             // This comes first, or the error would blame a setting that the user has not made.
             backend.driver().require_crash_test(config.nodes)?;
@@ -65,13 +66,16 @@ impl Test {
                 .get_or_insert_with(|| crash_test::command(&config.with_seed(seed)));
             crash_test::restrict_settings(&mut config, &backend.driver().traits())?;
         }
+
         let extensions = backend.driver().apply_system_file(&mut config, &mut registry)?;
         let mut capabilities = backend.driver().probe(&config, seed)?;
         if config.crash_test && config.nodes > Some(1) {
             capabilities.defaults.time_limit = crash_test::CLUSTER_TIME_LIMIT;
         }
-        let is_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
-        let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_file);
+
+        // `--nemesis` is either a list of faults or the path of one sequence file.
+        let is_sequence_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
+        let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_sequence_file);
         let request = Request {
             sequence_file: sequence_file
                 .map(|path| SequenceFile::load(path.as_ref()))
@@ -86,6 +90,8 @@ impl Test {
             started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         };
         let test = Self::of(backend, resolve(request, capabilities, &registry)?);
+
+        // A simulation runs from its own record, so that a later replay matches it exactly.
         #[cfg(feature = "bundled")]
         let test = test.into_replayable()?;
         Ok(test)

@@ -85,6 +85,8 @@ impl FinishedRun<'_> {
 
         // Then, what the run tested. A valid history means little if no fault took effect or few operations succeeded.
         let mut coverage = Coverage::of(self.schedule, checked.events);
+
+        // All custom faults share the kind `Recorded`, so they are counted by name instead.
         coverage.not_tried.retain(|kind| *kind != FaultKind::Recorded);
         let recorded_names = faults
             .iter()
@@ -188,6 +190,8 @@ impl FinishedRun<'_> {
 
         if let Some(agreement) = &seen.agreement {
             properties.push(agreement.property(self.spec.cluster.nodes.into()));
+
+            // The divergence goes before the other findings, in its minimal form if one was found.
             let minimal = seen.narrowed.as_ref().map(|minimal| minimal.finding.clone());
             findings.splice(
                 ..0,
@@ -226,6 +230,8 @@ impl FinishedRun<'_> {
             let served = checked.activity.serving_nodes(Phase::Liveness);
             properties.push(liveness::recovery(bound, seen, &served, events, load));
         }
+
+        // The follower and availability checks apply only to a run without harness errors.
         if !seen.harness_errors.is_empty() {
             return;
         }
@@ -294,6 +300,7 @@ impl FinishedRun<'_> {
     fn excuse_missing_coverage(self, properties: &mut Vec<Property>) {
         allow(&self.spec.config.allow_untested, properties);
 
+        // Missing coverage outranks an inconclusive result, so it would hide an undecided liveness check.
         let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
         if properties.iter().any(is_undecided) {
             properties.iter_mut().for_each(inconclusive_if_coverage_failed);
@@ -308,6 +315,8 @@ impl FinishedRun<'_> {
             .filter(|_| verdict == RunOutcome::Pass);
         properties.extend(planted.map(|names| not_caught(names)));
 
+        // A run that ended early is expected to lack coverage. If that lack decides the outcome, it must remain a
+        // failure, or the run could pass.
         if (self.seen.is_cut_short || !self.seen.started) && verdict != RunOutcome::InsufficientCoverage {
             properties.iter_mut().for_each(not_exercised_if_cut_short);
         }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
-//! skips to the final reads, and `stop` skips those too.
+//! skips to the final reads and omits the replica comparison after them, and `stop` skips the reads too.
 
 mod followers;
 mod pile_ups;
@@ -116,18 +116,22 @@ impl<'a, W: World> Phases<'a, W> {
             let progress = tribunal_workload::liveness(worker, generator, bound).await;
             (progress, is_routed.then_some(state))
         });
-        let (progress, routed): (Vec<_>, Vec<_>) = ended.await.into_iter().unzip();
+        let (progress, routed_clients): (Vec<_>, Vec<_>) = ended.await.into_iter().unzip();
         if self.stopped() {
             return None;
         }
 
+        // Clients that are routed to the leader say nothing about the followers. Those get a separate test, but only
+        // if the cluster has recovered.
         let has_recovered = progress.iter().all(|node| node.read_after.is_some());
         seen.progress = Some(progress);
-        let routed = routed.into_iter().flatten().filter(|_| has_recovered);
-        self.probe_followers(routed.collect()).await.unwrap_or_else(|error| {
-            seen.harness_errors.push(format!("cannot test the followers: {error}"));
-            None
-        })
+        let routed_clients = routed_clients.into_iter().flatten().filter(|_| has_recovered);
+        self.probe_followers(routed_clients.collect())
+            .await
+            .unwrap_or_else(|error| {
+                seen.harness_errors.push(format!("cannot test the followers: {error}"));
+                None
+            })
     }
 
     /// Reads each key through each node, and compares the replicas.
@@ -146,9 +150,14 @@ impl<'a, W: World> Phases<'a, W> {
             self.await_convergence(specification, &keys, seen).await;
         }
 
-        let catch_up = CATCH_UP_TIME * u32::from(converging.is_none() && self.spec.checks.allows_stale_reads());
-        let recovered = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
-        while !keys.is_empty() && !self.stopped() && clock.monotonic() < recovered {
+        let needs_fixed_wait = converging.is_none() && self.spec.checks.allows_stale_reads();
+        let catch_up = if needs_fixed_wait {
+            CATCH_UP_TIME
+        } else {
+            Duration::ZERO
+        };
+        let read_at = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
+        while !keys.is_empty() && !self.stopped() && clock.monotonic() < read_at {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
         if self.stopped() {
@@ -161,6 +170,8 @@ impl<'a, W: World> Phases<'a, W> {
         self.compare_replicas(seen).await;
     }
 
+    /// Reads `keys` through each node. The final reads use the client numbers as process IDs, so earlier rounds
+    /// (`is_final` is false) get new IDs.
     async fn read_on_each_node(
         &self,
         keys: BTreeSet<String>,
@@ -168,6 +179,8 @@ impl<'a, W: World> Phases<'a, W> {
         seen: &mut Observations,
     ) -> Vec<NodeReads> {
         let bound = self.spec.checks.liveness_bound;
+
+        // Client numbers go to the workload first, then to the liveness phase (one per node), then to these reads.
         let first = self.spec.clients.count + self.spec.nodes_max();
 
         let reads = self.on_each_node(first, seen, move |mut state| {
@@ -316,7 +329,7 @@ impl<'a, W: World> Phases<'a, W> {
             seen.agreement = join(vec![comparison], seen).await.pop();
         }
 
-        // No fault is active between two faults of the schedule, so the heal is short unless the run was cut short.
+        // The nemesis healed the cluster before it returned. This phase only marks that in the history.
         self.progress.stage(Stage::Heal);
         self.begin(Phase::Heal);
         if let Err(error) = nemesis_result.healed {
@@ -339,6 +352,8 @@ impl<'a, W: World> Phases<'a, W> {
         let progress = self.progress;
         let began = env.clock().monotonic();
         let limit = self.spec.time_limit;
+
+        // The total delay is known only when the nemesis returns. Until then, the clients have no deadline.
         let end = OnceLock::new();
 
         let drive = async {

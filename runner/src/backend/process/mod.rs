@@ -73,21 +73,26 @@ impl Driver for System {
         let Some(file) = self.file() else {
             return Ok(Extensions::default());
         };
+
         file.require_installed()?;
         let extensions = Extensions::load(file, registry)?;
         let details = file.details()?;
         extensions.register(registry);
-        let own = extensions.workload_names().next();
-        let workload = file.functions_by_name().first().map(|(name, _)| *name).or(own);
+
+        let first_custom = extensions.workload_names().next();
+        let first_listed = file.functions_by_name().first().map(|(name, _)| *name);
         let of_api = details.api.as_ref().map(|api| api.options.workload.as_str());
-        let workload = of_api.or(workload);
+        let workload = of_api.or(first_listed).or(first_custom);
         let workload = workload.unwrap_or(file.default_workload().name());
         config.workload.get_or_insert_with(|| workload.to_owned());
+
+        // Flags take precedence over the system file.
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
         config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
         config.op_timeout = config.op_timeout.or(details.timeouts.operation);
         config.max_outage = config.max_outage.or(details.timeouts.outage);
         config.nemesis = config.nemesis.take().or_else(|| extensions.nemesis.faults.clone());
+
         if let Some(nodes) = config.nodes {
             self.require_size(nodes)
                 .with_context(|| format!("cannot use --nodes {nodes}"))?;
@@ -101,16 +106,18 @@ impl Driver for System {
             "cannot run the bundled store: {}",
             helper::INSTALL
         );
+
         let hosts = hosts::probe(self, config)?;
         let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
-        let commanded = BTreeSet::from_iter(self.file().iter().flat_map(|file| file.faults.keys().copied()));
+
+        let faults_with_commands = BTreeSet::from_iter(self.file().iter().flat_map(|file| file.faults.keys().copied()));
         let supported = self.kinds();
         for kind in supported.iter().copied().chain(PRIVATE_FAULTS) {
-            let needs_switch = !supported.contains(&kind);
+            let needs_private_network = !supported.contains(&kind);
             // A fault that the system file implements with its own commands needs nothing from the hosts.
-            let error = match (hosts.lacks)(kind).filter(|_| !commanded.contains(&kind)) {
+            let error = match (hosts.lacks)(kind).filter(|_| !faults_with_commands.contains(&kind)) {
                 Some(lack) => format!("{kind} needs {lack}"),
-                None if needs_switch && hosts.network != Some(NetworkMode::Private) => {
+                None if needs_private_network && hosts.network != Some(NetworkMode::Private) => {
                     format!("{kind} is not possible with proxies; use --network private")
                 }
                 None => {
@@ -120,6 +127,7 @@ impl Driver for System {
             };
             capabilities.missing_faults.insert(kind, error);
         }
+
         let defaults = &mut capabilities.defaults;
         let unfair = &mut capabilities.unfair_faults;
         match self {
@@ -133,12 +141,13 @@ impl Driver for System {
                 defaults.concurrency = PerNode::each(2);
                 defaults.prefers_volatile_disk = file.has_volatile_disk();
                 defaults.nemesis = "all";
-                defaults.default_faults_within = Some(commanded.into_iter().chain(BASIC_FAULTS).collect());
+                defaults.default_faults_within = Some(faults_with_commands.into_iter().chain(BASIC_FAULTS).collect());
             }
         }
         if let Some(client) = &capabilities.system.built_in_client {
             defaults.use_load_of(client.api);
         }
+
         let missing = &mut capabilities.missing_features;
         missing.extend(hosts.volatile_disk_error.map(|error| (Feature::VolatileDisk, error)));
         if let Some(Err(error)) = self.file().map(SystemFile::require_functions) {
@@ -156,6 +165,7 @@ impl Driver for System {
             let error = format!("--snapshot-catchup-entries needs etcd 3.6 or later, but this is etcd {version}");
             missing.insert(Feature::CatchupEntries, error);
         }
+
         let other_version = config.upgrade_to.as_deref().map(|other| self.other_version(other));
         Ok(Capabilities {
             volatile_disks: Some(hosts.volatile_disks),
