@@ -104,7 +104,7 @@ pub enum StepEnd {
     NoEffect,
     /// The fault could not be applied.
     Error,
-    /// The run ended before the step started.
+    /// The run ended before the step started, or the step's wait for an event timed out.
     NotStarted,
 }
 
@@ -170,8 +170,9 @@ struct Driver<'a, 't, E, T, R> {
     waiting_since: Option<Duration>,
     timing: Option<&'a mut AdaptiveTiming<'t>>,
     stop: &'a AtomicBool,
-    /// The time from which the steps' times count. Waiting for an event moves it.
+    /// The time from which the steps' times count. Both event waits and adaptive timing move it forward.
     began: Duration,
+    /// The time limit. Only adaptive timing extends it, so an event wait can push later steps out of the run.
     end: Duration,
     /// Active steps, in order of their start.
     active: Vec<ActiveStep>,
@@ -313,10 +314,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
     }
 
-    /// Handles a step whose time has come. Returns false if it begins to wait for an event.
+    /// Handles a step whose time has come. Returns true if the schedule can move on to the next step, even if this
+    /// one failed or timed out. Returns false if the step begins to wait for an event.
     async fn start_or_wait(&mut self, number: u32) -> bool {
         if self.end_event_wait() {
-            // A waiting step only becomes due again when its wait has timed out.
+            // A waiting step only becomes due again when its wait has timed out. `None` cancels the wait.
             self.notify_triggers(|triggers| _ = triggers.wait_for(None));
             let detail = format!("its event did not occur within {} s", EVENT_TIMEOUT.as_secs());
             self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
@@ -404,11 +406,15 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     /// Starts the fault of a step on `nodes`, and makes the step active if that succeeds.
-    async fn inject(&mut self, number: u32, nodes: Vec<NodeId>, is_triggered: bool) {
+    ///
+    /// `follows_event` is true for the fault of a trigger, and for a scheduled step that waited for an event.
+    async fn inject(&mut self, number: u32, nodes: Vec<NodeId>, follows_event: bool) {
         let step = self.step(number).clone();
 
-        let triggers = self.triggers.clone().filter(|_| is_triggered);
+        let triggers = self.triggers.clone().filter(|_| follows_event);
         let mut cause = String::new();
+
+        // The event has already occurred, but a power failure may have to wait for the disk to report its damage.
         // The triggers limit this wait.
         while let Some(triggers) = &triggers {
             if let Some(event) = triggers.prepare(&step.fault, &nodes) {
@@ -419,12 +425,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
 
         self.record(number, NemesisAction::Start, &nodes, &cause);
+
         // A late step still ends as planned, unless that would leave it less than half of its duration.
         let duration = Duration::from_millis(step.duration_ms);
         let ends = self
             .planned_interval(number)
             .1
             .max(self.now().saturating_add(duration / 2));
+
         let result = with_timeout::<E, _>(
             TARGET_TIMEOUT,
             "starting the fault",
@@ -461,6 +469,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Returns the nodes that a step hits if it starts now.
     async fn choose_nodes(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, PlacementError> {
         let fault = &step.fault;
+
+        // An override applies only if its nodes are known. Otherwise, the cluster chooses the nodes of a custom fault,
+        // and any other fault uses its own selection.
         let select = match self.target.retarget(step) {
             Some(Retarget::To(select)) => select,
             Some(Retarget::Triggered) if let Some(node) = event_node => Select::Nodes { nodes: vec![node] },
@@ -579,8 +590,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Stops the fault; if that fails, undoes everything instead. A recorded error means that an effect may remain.
     async fn undo_fault(&mut self, number: u32, nodes: &[NodeId]) {
-        let is_triggered = number >= self.scheduled_count && !self.requested.contains_key(&number);
-        self.notify_triggers(|triggers| triggers.ending(nodes, is_triggered));
+        let was_added_by_trigger = number >= self.scheduled_count && !self.requested.contains_key(&number);
+        self.notify_triggers(|triggers| triggers.ending(nodes, was_added_by_trigger));
 
         let fault = &self.steps[number as usize].fault;
         let stopped = with_timeout::<E, _>(TARGET_TIMEOUT, "stopping the fault", self.target.stop(fault, nodes)).await;
@@ -629,7 +640,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.env.clock().monotonic()
     }
 
-    /// Returns true if the run is over.
+    /// Returns true if the run was stopped or has reached its time limit.
     fn is_run_over(&self) -> bool {
         self.stop.load(Ordering::Relaxed) || self.now() >= self.end
     }

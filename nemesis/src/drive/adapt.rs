@@ -55,11 +55,11 @@ pub struct AdaptiveTiming<'a> {
     recovery_within: Option<Duration>,
     /// The longest wait for a failover; `None` if none is expected, or after a timeout.
     failover_within: Option<Duration>,
-    /// The kinds of faults that were held.
-    held: BTreeSet<FaultKind>,
+    /// The kinds of faults that were kept active to wait for a failover.
+    extended_kinds: BTreeSet<FaultKind>,
     /// The ends of the last fault and of the last kill.
-    healed: Duration,
-    restarted: Duration,
+    last_fault_end: Duration,
+    last_kill_end: Duration,
     delay: Duration,
 }
 
@@ -71,9 +71,9 @@ impl<'a> AdaptiveTiming<'a> {
             // A recovery may include an election.
             recovery_within: Some(recovery_within.max(failover_within.unwrap_or_default())),
             failover_within,
-            held: BTreeSet::new(),
-            healed: Duration::ZERO,
-            restarted: Duration::ZERO,
+            extended_kinds: BTreeSet::new(),
+            last_fault_end: Duration::ZERO,
+            last_kill_end: Duration::ZERO,
             delay: Duration::ZERO,
         }
     }
@@ -97,8 +97,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
         let since = match self.step(number).fault.kind() {
             // A fault on the leader needs a leader.
-            _ if timing.failover_within.is_some() => Some(timing.healed),
-            FaultKind::Kill => Some(timing.restarted),
+            _ if timing.failover_within.is_some() => Some(timing.last_fault_end),
+            FaultKind::Kill => Some(timing.last_kill_end),
             _ => None,
         };
         let has_recovered = || !store.is_starting() && since.is_none_or(|since| store.has_acknowledged(since, &[]));
@@ -124,9 +124,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let now = self.now();
 
         if let Some(timing) = &mut self.timing {
-            timing.healed = now;
+            timing.last_fault_end = now;
             if kind == FaultKind::Kill {
-                timing.restarted = now;
+                timing.last_kill_end = now;
             }
             self.delay_schedule(now.saturating_sub(before + UNDO_ALLOWANCE));
         }
@@ -148,9 +148,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             && self.target.nodes().len() > 1;
 
         // The first fault of each kind may always be held. Later ones are held only while the total delay is less than
-        // a third of the run so far.
-        let scheduled = self.now().saturating_sub(self.began);
-        let has_time = !timing.held.contains(&kind) || timing.delay * 2 < scheduled;
+        // a third of the run so far. `began` moves with each delay, so `schedule_time` excludes the delays.
+        let schedule_time = self.now().saturating_sub(self.began);
+        let has_time = !timing.extended_kinds.contains(&kind) || timing.delay * 2 < schedule_time;
 
         // Either sign is enough. Clients may stay with a deposed leader, and an isolated one may keep naming itself.
         let has_failed_over =
@@ -166,7 +166,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             return;
         };
 
-        timing.held.insert(kind);
+        timing.extended_kinds.insert(kind);
         if is_in_time {
             store.notice(&format!(
                 "held {kind} {nodes} until the other nodes served again, after {took:.1} s"
@@ -181,7 +181,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
     }
 
-    /// Stops the schedule's clock until `is_done` or the end of the run. Returns false after a timeout.
+    /// Stops the schedule's clock until `is_done` returns true or the run is stopped. The time limit does not end the
+    /// wait, since it moves with the schedule. Returns false after a timeout.
     async fn pause_schedule(&mut self, within: Duration, is_done: impl Fn() -> bool) -> bool {
         let began = self.now();
         let mut waited = Duration::ZERO;

@@ -32,9 +32,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let nodes = requested.nodes.clone();
         let step = Step {
             at_ms: self.now().saturating_sub(self.began).as_millis() as u64,
+            // A request has no duration, so the step is planned up to the time limit. `Request::Stop` ends it earlier.
             duration_ms: self.end.saturating_sub(self.now()).as_millis() as u64,
             fault: with_select(requested.fault.clone(), Select::Nodes { nodes: nodes.clone() }),
         };
+
         let members = self.target.nodes();
         if !nodes.iter().all(|node| members.contains(node)) || !self.has_room_for(&step.fault, &nodes) {
             return requested.set_state(RequestState::Ended("another fault was in the way".to_owned()));
