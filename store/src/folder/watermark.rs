@@ -5,11 +5,13 @@
 //! killed process at once, and a power loss from its next sync on. It is therefore always true but may be old: a log
 //! that holds less was truncated, replaced by an older copy, or deleted.
 //!
-//! Two slots are written in turn, each in its own sector, so that a torn write damages only the older one. A slot is a
-//! magic with the format's version (8 bytes), a running number, the last durable batch, one more than the last entry of
-//! the newest snapshot (8 bytes each, little-endian), the crc32c of that batch, and one of the slot. A copy of the log
-//! may hold batches that were written and lost before they were durable; others have reused their numbers since, and
-//! the checksums tell them apart.
+//! Two slots are written in turn, each in its own sector. A sector is assumed to be written atomically, so opening
+//! fails if either slot is invalid.
+//!
+//! A slot is a magic with the format's version (8 bytes), a running number, the last durable batch, one more than the
+//! last entry of the newest snapshot (8 bytes each, little-endian), the crc32c of that batch, and one of the slot. A
+//! copy of the log may hold batches that were written and lost before they were durable; others have reused their
+//! numbers since, and the checksums tell them apart.
 
 use tribunal_env::{Disk, DiskFile, Env, OpenMode};
 

@@ -49,6 +49,7 @@ impl<C: Consensus> KvService<C> {
             }
         };
 
+        // Write the evidence of the read before the client can see the response.
         self.consensus.reading(context, barrier, revision).await?;
         header::fill(&self.consensus, &mut response.header);
         Ok(response)
@@ -145,6 +146,7 @@ impl<C: Consensus> KvService<C> {
             }
         };
 
+        // Write the evidence of the read before the client can see the response.
         self.consensus.reading(context, barrier, revision).await?;
         Ok(response)
     }

@@ -14,7 +14,9 @@ pub(super) struct BatchEffects {
     pub kind: BatchKind,
 }
 
-/// The most important request of a batch.
+/// The kind of a batch. A batch with mixed requests takes the kind that is declared last.
+///
+/// The kind selects the fault points and planted defects that apply. `Flush` also syncs the watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BatchKind {
     /// The batch holds only entries and commit points.

@@ -81,6 +81,7 @@ impl LogImage {
                     self.entries.pop_back();
                 }
 
+                // The check needs a remaining entry. `after` may be purged, and the writer's image holds no entries.
                 let kept = self.entries.back().map(|entry| entry.position);
                 if kept.is_some() && kept != after {
                     return Err(format!("truncation to {after:?} leaves {kept:?}"));
@@ -109,6 +110,8 @@ impl LogImage {
                     purged,
                     last,
                 } = state;
+
+                // The oldest segment initializes the state. Each later one must agree with the records before it.
                 if *self != Self::default() && (self.vote, self.purged, self.last) != (vote, purged, last) {
                     return Err(format!(
                         "the segment starts from {state:?}, but {:?} came before",
@@ -303,7 +306,7 @@ pub(super) async fn recover<E: Env>(
             return Err(corrupt(0, what.to_owned()));
         }
 
-        // A new segment may hold no batch yet; the last one is then in the segment before.
+        // If a crash tore this segment's first batch, the checksum from the previous segment still applies.
         if let Some(mark) = scan.mark(&bytes, found) {
             recovered.mark = mark;
         }

@@ -137,7 +137,7 @@ impl<E: Env> Wal<E> {
             segments: recovered.segments,
             active: recovered.active,
             next_batch: recovered.next_batch,
-            mark: recovered.mark,
+            last_checksum: recovered.mark,
             deferred_commit: Vec::new(),
             failed,
             unsynced: Vec::new(),
@@ -294,7 +294,7 @@ struct Writer<E: Env> {
     active: Option<(<E::Disk as Disk>::File, u64, u64)>,
     next_batch: u64,
     /// The checksum of the last batch.
-    mark: u32,
+    last_checksum: u32,
     /// Encoded commit points that wait for the next batch.
     deferred_commit: Vec<u8>,
     failed: WatchSender<E, Option<WalError>>,
@@ -386,7 +386,7 @@ impl<E: Env> Writer<E> {
         let mut batch = Vec::new();
         frame::begin_batch(&mut batch);
         batch.extend_from_slice(&self.deferred_commit);
-        let start = batch.len();
+        let deferred_end = batch.len();
         let mut index_max = None;
 
         while batch.len() < BATCH_BYTES_MAX {
@@ -414,7 +414,8 @@ impl<E: Env> Writer<E> {
                 }
                 Job::Committed(index, term) => self.add_record(Record::Committed { index, term }, &mut batch),
                 Job::Truncate(after, done) => {
-                    // Evidence of the removed entries must precede that of the truncation.
+                    // Evidence of the removed entries must precede that of the truncation. They are already durable,
+                    // unless a planted defect has postponed their sync.
                     if let Err(error) = self.sync(BatchEffects::default()).await {
                         done(Err(error.clone()));
                         return (effects, Err(error));
@@ -463,8 +464,8 @@ impl<E: Env> Writer<E> {
         if effects.callbacks.is_empty() {
             // Only commit points: they wait for the next batch, so that they need no sync of their own. A newer one
             // replaces an older one.
-            if batch.len() > start {
-                self.deferred_commit = batch.split_off(start);
+            if batch.len() > deferred_end {
+                self.deferred_commit = batch.split_off(deferred_end);
             }
             return (effects, Ok(()));
         }
@@ -484,9 +485,9 @@ impl<E: Env> Writer<E> {
         *index_max = (*index_max).max(Some(last.position.index));
         records.reserve(entries.iter().map(Entry::record_bytes).sum::<usize>() + BATCH_TRAILER_BYTES);
 
-        let under = term_of(self.state.vote);
+        let vote_term = term_of(self.state.vote);
         for entry in entries {
-            push_persist_evidence(evidence, entry.position, under);
+            push_persist_evidence(evidence, entry.position, vote_term);
             self.add_record(Record::Entry(entry), records);
         }
     }
@@ -531,6 +532,8 @@ impl<E: Env> Writer<E> {
                     entries: VecDeque::new(),
                 },
             );
+
+            // The old segment is already durable, unless a planted defect has postponed its sync.
             self.sync(BatchEffects::default()).await?;
             let added = self.add_segment(bytes as u64).await;
             self.state = after;
@@ -541,7 +544,7 @@ impl<E: Env> Writer<E> {
         let path = self.active_path();
         let (file, _, offset) = self.active.as_mut().unwrap_or_else(|| panic!("no active segment"));
         let length = batch.len() as u64;
-        self.mark = frame::mark(&batch);
+        self.last_checksum = frame::mark(&batch);
         file.write_at(*offset, batch.into())
             .await
             .map_err(|e| WalError::io("write", &path, &e))?;
@@ -554,7 +557,7 @@ impl<E: Env> Writer<E> {
         Ok(())
     }
 
-    /// Syncs, then records evidence and completes the callbacks.
+    /// Syncs, then records evidence and completes the callbacks. Does nothing if no callback or evidence is waiting.
     async fn sync(&mut self, effects: BatchEffects) -> Result<(), WalError> {
         if effects.callbacks.is_empty() && self.unsynced.is_empty() {
             return Ok(());
@@ -576,6 +579,7 @@ impl<E: Env> Writer<E> {
         }
 
         // Raise the watermark before the callbacks, so that recovery can detect the loss of an acknowledged batch.
+        // The watermark is usually not synced here, so a power failure may leave an older value there.
         if let Err(error) = self.raise_watermark(effects.kind == BatchKind::Flush).await {
             effects.fail(&error);
             return Err(error);
@@ -613,7 +617,7 @@ impl<E: Env> Writer<E> {
     fn durable_point(&self) -> DurablePoint {
         DurablePoint {
             batch: self.next_batch - 1,
-            mark: self.mark,
+            mark: self.last_checksum,
             covered: self.covered,
         }
     }
@@ -628,7 +632,7 @@ impl<E: Env> Writer<E> {
         Record::State(self.state.state()).encode(&mut content);
         frame::end_batch(&mut content, start, self.next_batch);
         let offset = content.len() as u64;
-        let mark = frame::mark(&content[start..]);
+        let checksum = frame::mark(&content[start..]);
         let size = self.settings.segment_bytes.max(offset + bytes);
 
         let syncs_folder = !self.has_defect(Defect::LostDirectorySync);
@@ -653,7 +657,7 @@ impl<E: Env> Writer<E> {
 
         self.active = Some((file, size, offset));
         self.next_batch += 1;
-        self.mark = mark;
+        self.last_checksum = checksum;
         self.segments.push(Segment {
             number,
             index_max: None,

@@ -40,6 +40,7 @@ pub(in crate::consensus) struct PendingReads {
 
 /// A read that waits for an index.
 struct PendingReadGuard<'a> {
+    /// The ID that links this read's evidence events. It has no role in the protocol.
     number: u64,
     reads: &'a PendingReads,
 }
@@ -92,6 +93,7 @@ impl<E: Env> Node<E> {
                     };
                 }
                 ReadIndexResponse::Stopped => return Err(ApiError::stopped()),
+                // `NotLeader` also covers a missing quorum, a timeout and a failed call to the leader.
                 ReadIndexResponse::NotLeader if self.pause_before_retry(deadline).await => {}
                 ReadIndexResponse::NotLeader => {
                     self.inner.metrics.read_index_failed();
@@ -107,7 +109,7 @@ impl<E: Env> Node<E> {
         }
 
         let time_left = deadline.saturating_sub(self.now());
-        // Every write that was acknowledged before this read began is at or below the read index.
+        // `applied()` holds the index of the next entry to apply, so it must pass the read index.
         let applied = self.inner.machine.applied();
         match E::Runtime::timeout(time_left, applied.reaches(barrier.index.0 + 1)).await {
             Ok(Ok(_)) => self.verify_barrier(barrier),
@@ -116,8 +118,8 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Checks that the entry applied at the read index is the leader's. Skipped with planted defects, which may report
-    /// a wrong term.
+    /// Checks that the entry applied at the read index is the leader's. If it is not, the logs have diverged and this
+    /// member stops. Skipped with planted defects, which may report a wrong term.
     fn verify_barrier(&self, barrier: Barrier) -> Result<Barrier, ApiError> {
         if self.inner.settings.defects.is_empty() {
             let agreed = self.check_committed_entries(barrier.term, [log_id(barrier.term, barrier.index)]);
@@ -141,6 +143,7 @@ impl<E: Env> Node<E> {
 
     /// Returns the index that a read must wait for, as the leader, and records evidence of it.
     async fn read_index(&self, read: u64, deadline: Duration) -> ReadIndexResponse {
+        // Only a planted defect relies on a leader lease. A correct leader always confirms with a quorum.
         let by_lease = if self.has(Defect::LeaseRead) {
             self.read_index_by_lease()
         } else {

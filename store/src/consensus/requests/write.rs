@@ -57,7 +57,8 @@ impl<E: Env> Node<E> {
             Box::pin(self.await_feature(context, capability::LARGE_ENTRIES)).await?;
         }
 
-        let _guard = self.inner.waiting.enter(&proposal)?;
+        // The write counts toward the memory limit for pending writes until this function returns.
+        let _reservation = self.inner.waiting.enter(&proposal)?;
         let used_before = self.inner.machine.used_bytes();
         let pending = self.inner.metrics.proposal_started();
         let applied = self.replicate(context, &proposal, deadline).await?;
@@ -80,11 +81,14 @@ impl<E: Env> Node<E> {
 
     /// Waits until this member has applied an entry, has stopped, or has reached the deadline.
     pub(in crate::consensus) async fn wait_until_applied(&self, index: LogIndex, deadline: Duration) {
+        // `applied()` holds the index of the next entry to apply.
         let applied = self.inner.machine.applied().reaches(index.0 + 1);
         let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), applied).await;
     }
 
     /// Commits a proposal through the leader, waiting for one if necessary.
+    ///
+    /// A follower returns the leader's result, and may not have applied the entry yet.
     pub(in crate::consensus) async fn replicate(
         &self,
         context: Context,
@@ -115,7 +119,8 @@ impl<E: Env> Node<E> {
                     return Ok(applied);
                 }
                 Attempt::Failed(error) => return Err(error),
-                // Retrying is safe only here, because the command is known to be in no log.
+                // Retrying is safe only here, because the command is known to be in no log. The pause returns
+                // false at the deadline.
                 Attempt::NotAppended if self.pause_before_retry(deadline).await => {}
                 Attempt::NotAppended => return Err(ApiError::no_leader()),
             }
@@ -125,7 +130,7 @@ impl<E: Env> Node<E> {
     /// Answers a follower that forwarded a command, which is not forwarded again.
     pub(in crate::consensus) async fn propose_for_peer(&self, context: Context, proposal: Proposal) -> ProposeResponse {
         let proposed = match self.inner.waiting.enter(&proposal) {
-            Ok(_guard) => self.propose_forwarded(&proposal, self.deadline(context)).await,
+            Ok(_reservation) => self.propose_forwarded(&proposal, self.deadline(context)).await,
             Err(error) => Attempt::Failed(error),
         };
 
@@ -163,7 +168,8 @@ impl<E: Env> Node<E> {
     /// Pauses, and returns true if the leader should try again to append a forwarded request that arrived at `began`.
     ///
     /// openraft rejects writes once the last heartbeat that a quorum has answered is an election timeout old. With long
-    /// round trips, that is true most of the time, and a follower that tries once in each round trip can miss every gap.
+    /// round trips, that is true most of the time, and a follower that tries once in each round trip can be rejected
+    /// every time.
     pub(in crate::consensus) async fn wait_for_quorum_contact(&self, began: Duration, deadline: Duration) -> bool {
         self.leader() == Some(self.id())
             && self
@@ -211,6 +217,7 @@ impl<E: Env> Node<E> {
             Ok(response) => {
                 let reply = response.data.0;
                 let term = response.log_id.leader_id.term;
+                // If the command granted a client's lease, its TTL starts now.
                 self.start_lease(term, &reply);
                 Attempt::Applied(Applied {
                     reply,
@@ -317,7 +324,8 @@ impl<E: Env> Node<E> {
             command: proposal.clone(),
         };
         points::linger(self.env(), points::WRITE_BEFORE_FORWARD).await;
-        let within = if self.has(Defect::ForwardTwice) {
+
+        let call_timeout = if self.has(Defect::ForwardTwice) {
             time_left.min(self.inner.settings.election)
         } else {
             time_left
@@ -326,7 +334,7 @@ impl<E: Env> Node<E> {
         let term = self.term();
         let transport = self.env().transport();
         let response = transport
-            .call(leader, wire::PROPOSE, wire::encode(&forwarded), within)
+            .call(leader, wire::PROPOSE, wire::encode(&forwarded), call_timeout)
             .await;
 
         // A refused call was certainly not executed. A call that timed out may have been.

@@ -263,12 +263,12 @@ impl<E: Env> Machine<E> {
         self.space_signal.increment();
     }
 
-    /// Applies a command. `answers` is true if a request waits for the reply on this member.
-    async fn execute(&self, command: &Command, answers: bool) -> CommandReply {
+    /// Applies a command. `has_waiter` is true if a request waits for the reply on this member.
+    async fn execute(&self, command: &Command, has_waiter: bool) -> CommandReply {
         if self.defects.is_empty() {
             kv::apply_in_slices(self, command).await
         } else {
-            planted::apply(&mut self.lock_mut().kv, command, answers, &self.defects)
+            planted::apply(&mut self.lock_mut().kv, command, has_waiter, &self.defects)
         }
     }
 

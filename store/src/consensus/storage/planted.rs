@@ -7,10 +7,10 @@ use tribunal_proto::peer::{Command, CommandReply, command};
 use crate::defect::{Defect, Defects};
 use crate::kv::Kv;
 
-/// Applies a command. `answers` is true if a client's request waits for the reply on this member.
-pub(super) fn apply(kv: &mut Kv, command: &Command, answers: bool, defects: &Defects) -> CommandReply {
+/// Applies a command. `has_waiter` is true if a client's request waits for the reply on this member.
+pub(super) fn apply(kv: &mut Kv, command: &Command, has_waiter: bool, defects: &Defects) -> CommandReply {
     match &command.request {
-        Some(command::Request::Txn(txn)) if !answers && defects.contains(&Defect::RefusedByOneMember) => {
+        Some(command::Request::Txn(txn)) if !has_waiter && defects.contains(&Defect::RefusedByOneMember) => {
             kv.apply(&Command {
                 operation: command.operation,
                 request: Some(command::Request::Txn(without_reads(txn))),
