@@ -5,9 +5,9 @@
 //! in three files: the state of a cluster (`state.rs`), the possible steps (`step.rs`), and their effects
 //! (`protocol.rs`).
 //!
-//! To add an action: a variant of [`Step`], its condition in `Settings::steps` and its effect in `Transition::take`. To add
-//! an invariant: a variant of [`Invariant`], and `violate` where a step breaks it. Both change the numbers of states
-//! that `tests/` expects.
+//! To add an action: a variant of [`Step`], its condition in `Settings::steps` and its effect in `Transition::take`.
+//! To add an invariant: a variant of `Invariant`, an entry in `HOLDS` in `model.rs`, and a call to `record_violation`
+//! where a step breaks it. Both may change the numbers of states that `tests/` expects.
 //!
 //! Exploration proves properties of the model. That the store behaves the same is checked in two ways: traces of the
 //! model are replayed on the store, and the evidence of the store's nodes is explained by steps of the model

@@ -297,8 +297,10 @@ impl Transition<'_> {
         self.save_vote(node, vote);
 
         let own = self.state.node_mut(node);
+        // `follow` clears the votes that the candidate has collected.
         own.follow();
         own.role = Role::Leader;
+
         // A new leader appends a no-op entry, because it can only commit by counting replicas in its own term.
         self.propose(node, Entry::of(vote.term));
     }
@@ -345,6 +347,7 @@ impl Transition<'_> {
         let follower_vote = self.state.node(follower).vote;
         if !vote.replaces(follower_vote) {
             if follower_vote.replaces(vote) {
+                // The sender becomes a follower, so it must not save a vote that names it as the established leader.
                 let is_for_sender = follower_vote.candidate() == Some(leader);
                 self.save_vote(
                     leader,
@@ -495,6 +498,8 @@ impl Transition<'_> {
     /// Checks that two logs with the same entry are equal up to it.
     pub fn check_log_matching(&mut self, node: NodeIndex) {
         let own = self.state.node(node).log;
+
+        // An index and a term identify an entry, so the terms must differ at every index after the common prefix.
         let violates_matching = |other: &Log| {
             let common_prefix = own.common(other);
             let diverged = own

@@ -1,7 +1,7 @@
 //! Snapshots: the rules by which the bundled store makes, sends and installs them.
 //!
 //! Source: openraft 0.10.0-alpha.37, `engine/handler/{following_handler,log_handler}`, `progress/entry`, and the
-//! store's `consensus/machine.rs`. A node removes entries from its log once a snapshot with them is durable, and
+//! store's `consensus/storage/machine.rs`. A node removes log entries once a snapshot with them is durable, and
 //! restarts from that snapshot. A leader that has dropped entries which a follower needs sends its snapshot. The
 //! follower ignores it if its own commit index is at least as high. If its log has another entry at the snapshot's end,
 //! it first truncates everything that it does not know to be committed; that is durable before the snapshot, so a crash

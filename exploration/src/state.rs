@@ -66,6 +66,8 @@ impl Nodes {
 
 /// An entry of a log: its term and, if it changes the members, the new voters. Only one node proposes entries in a
 /// term, so term and index identify an entry.
+///
+/// The low three bits hold the term. The high five bits hold the new voters, or zero for an ordinary entry.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Entry(u8);
 
@@ -247,7 +249,7 @@ impl Vote {
     }
 
     /// Returns true if a node with the vote `other` adopts this one: it has a later term, or more information on the
-    /// same one.
+    /// same one. A vote also replaces itself, so a follower accepts repeated messages from its leader.
     pub fn replaces(self, other: Self) -> bool {
         let wins_within_term = other.candidate == NOBODY
             || (self.candidate == other.candidate && self.is_established >= other.is_established)
@@ -332,9 +334,13 @@ impl Node {
     /// Returns the possible last log indexes after a crash. An index before the end of the snapshot means that the
     /// snapshot is lost.
     pub fn kept(&self) -> impl Iterator<Item = u8> + use<> {
-        let lost = self.on_disk.map(|_| self.durable);
-        let first = if lost.is_some() { self.snapshot } else { self.durable };
-        lost.into_iter().chain(first..=self.log.last())
+        let if_snapshot_lost = self.on_disk.map(|_| self.durable);
+        let first = if self.on_disk.is_some() {
+            self.snapshot
+        } else {
+            self.durable
+        };
+        if_snapshot_lost.into_iter().chain(first..=self.log.last())
     }
 
     /// Becomes a follower, and resets the data of candidates and leaders.
@@ -352,7 +358,7 @@ pub struct Read {
     pub leader: NodeIndex,
     /// The read index.
     pub index: u8,
-    /// The last entry that was acknowledged before the read.
+    /// The highest index that any leader had committed when the read began. A lower read index is stale.
     pub floor: u8,
     /// The nodes that have answered the leader since.
     pub confirmed: Nodes,

@@ -57,11 +57,11 @@ pub enum Step {
         /// The leader.
         leader: NodeIndex,
     },
-    /// A node gets a vote, or loses it.
+    /// A leader proposes a membership change that adds or removes one voter.
     Change {
         /// The leader.
         leader: NodeIndex,
-        /// The node that gets or loses its vote.
+        /// The node that is added or removed.
         member: NodeIndex,
     },
     /// Everything that a node has written becomes durable.
