@@ -45,9 +45,11 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
     if additions.is_empty() {
         return None;
     }
+
     let mut reads: Vec<(usize, usize)> = reads.into_iter().map(|read| (parts(read).len(), read)).collect();
     reads.sort_unstable();
     let levels: Vec<&[(usize, usize)]> = reads.chunk_by(|one, other| one.0 == other.0).collect();
+
     // Restricts these operations, and the first additions of these elements, to the elements.
     let refute = |mut shown: Vec<usize>, kept: Vec<Value>, elements: &FastHashMap<Value, Element>| {
         shown.extend(
@@ -67,20 +69,25 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
         parts(one).into_iter().find(|part| !lacking.contains(part))
     };
 
+    // Find the first level of each element, and check that the reads form a chain.
     let mut before: Option<(usize, usize)> = None;
     for (level, &(size, read)) in levels
         .iter()
         .enumerate()
         .flat_map(|(level, reads)| reads.iter().map(move |read| (level, read)))
     {
-        let mut known = 0;
+        let mut seen_before = 0;
         for part in parts(read) {
             match elements.get_mut(&part) {
-                Some(element) => known += usize::from(element.level.replace(element.level.unwrap_or(level)).is_some()),
+                Some(element) => {
+                    seen_before += usize::from(element.level.replace(element.level.unwrap_or(level)).is_some())
+                }
                 None => return refute(vec![read], vec![part], &elements),
             }
         }
-        if let Some((_, other)) = before.replace((size, read)).filter(|(size, _)| *size != known) {
+
+        // The previous read holds every element seen before, so this read includes it exactly if the counts match.
+        if let Some((_, other)) = before.replace((size, read)).filter(|(size, _)| *size != seen_before) {
             return refute(
                 vec![read, other],
                 vec![without(read, other)?, without(other, read)?],
@@ -98,6 +105,7 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
             added[element.level.unwrap_or(levels.len())].push((index, is_needed));
         }
     }
+
     // The latest invocation that the next operation must follow, with its operation and its level.
     let mut latest: Option<(u64, usize, usize)> = None;
     let mut placed: Vec<(u64, u32)> = Vec::with_capacity(entries.len());
@@ -110,6 +118,8 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
             .map(|(_, read)| (*read, true));
         for group in [additions, reads.collect()] {
             let bound = latest;
+            // A binding operation must precede all later groups. Reads are binding, and so is the first addition of an
+            // element that is read. Any other addition can take effect later without changing a read.
             for (index, is_binding) in group {
                 let entry = entries[index];
                 if let Some((_, cause, at)) = bound.filter(|(call, ..)| entry.end.is_some_and(|end| end < *call)) {
@@ -133,6 +143,7 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
             }
         }
     }
+
     // Operations at the same moment stay in the order of their levels.
     placed.sort_by_key(|(moment, _)| *moment);
     Linearization::new(entries, placed.into_iter().map(|(_, index)| index).collect())

@@ -146,14 +146,14 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
     let operations: usize = partitions.iter().map(|partition| partition.entries.len()).sum();
     let steps = partitions
         .iter()
-        .map(|partition| max_steps_without_search(partition.entries.len()));
+        .map(|partition| max_steps_before_rounds(partition.entries.len()));
     let use_threads = operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() >= steps.sum();
     let quick_results = map_in_parallel(
         &mut (0..partitions.len()),
         use_threads,
         budget,
         &|index: usize, budget: &mut Budget| match budget.reached(0) {
-            None => (index, decide_without_search(&partitions[index], budget)),
+            None => (index, decide_before_rounds(&partitions[index], budget)),
             Some(_) => (index, Err(None)),
         },
     );
@@ -170,6 +170,7 @@ pub fn decide<S: Spec>(partitions: &[Partition<'_, S>], budget: &mut Budget) -> 
             Ok((decision, engine)) => decided.record_decision(index, decision, engine),
             Err(blocked) => undecided.push(UndecidedPartition {
                 index,
+                // No round runs once the budget is spent, so the entries need not be copied.
                 entries: match is_budget_spent {
                     true => Vec::new(),
                     false => partitions[index].entries.iter().map(|entry| erase(entry)).collect(),
@@ -478,13 +479,14 @@ fn first_round_steps(operations: usize) -> u64 {
     FIRST_ROUND_STEPS.max(operations as u64 * STEPS_EACH_MIN)
 }
 
-/// Returns the steps that [`decide_without_search`] may take for this many operations.
-fn max_steps_without_search(operations: usize) -> u64 {
+/// Returns the steps that `decide_before_rounds` may take for this many operations.
+fn max_steps_before_rounds(operations: usize) -> u64 {
     greedy_steps(operations) + 2 * SHORT_SEARCH_STEPS + first_round_steps(operations)
 }
 
-/// Decides without a search, or returns the entry that the greedy linearization could not get past, if it was tried.
-fn decide_without_search<S: Spec>(
+/// Tries the specialized engines, the greedy linearization, a short search and a window, in that order. If none
+/// decides, returns the entry that the greedy linearization could not get past, if it was tried.
+fn decide_before_rounds<S: Spec>(
     partition: &Partition<'_, S>,
     budget: &mut Budget,
 ) -> Result<(Decision, Engine), Option<u32>> {

@@ -32,6 +32,7 @@ pub fn refutes<S: Spec>(
     let (before, rest) = entries.split_at(blocked as usize);
     let overwrites = |entry: &&&Entry<S>| entry.precedes(rest[0]) && matches!(entry.class(), Class::Write(_));
     let writes = before.iter().rev().filter(overwrites).take(writes_max).zip(1usize..);
+
     let mut steps = 0;
     for (write, _) in writes.filter(|(_, number)| number.is_power_of_two()) {
         let Some(part) = window_from_write(entries, write, rest[0]) else {
@@ -58,11 +59,15 @@ fn window_from_write<S: Spec>(entries: &[&Entry<S>], write: &Entry<S>, blocked: 
     let begin = write.end?;
     let end = blocked.end?;
     let until = end.saturating_add(end.saturating_sub(begin));
+
     let mut part = vec![write.clone()];
     let others = entries.iter().filter(|entry| !std::ptr::eq(**entry, write));
     for entry in others.filter(|entry| entry.call < until && !entry.precedes(write)) {
         let is_within = entry.call > begin && entry.end.is_some_and(|end| end <= until);
         let mut entry = Entry::clone(entry);
+
+        // An operation that crosses a boundary may have taken effect outside the window. Dropping it if it only reads,
+        // or making it indeterminate if it writes, can only allow more orders.
         if !is_within && entry.is_required() {
             match entry.class() {
                 Class::Read(_) | Class::Differs(_) => continue,

@@ -301,6 +301,8 @@ impl<'a> CycleSearch<'a> {
                 let by_time =
                     is_timed && node != start && self.times.ended[node as usize] < self.times.began[start as usize];
                 // Edges that follow from real time may close a cycle without another time edge.
+                // Under `NoneAdjacent` the last edge must not be rw, since the first may be. Such a cycle is found from
+                // another start.
                 let by_itself = node == start && (stage.rule != CycleRule::NoneAdjacent || flag == 0);
                 let length = cost + u32::from(by_time);
                 if (by_time || by_itself) && length <= limit {

@@ -144,6 +144,8 @@ impl<'a> TransactionCheck<'a, '_> {
 
     /// Checks a model that adds rules of visibility to read committed.
     pub(super) fn decide_visibility(&self, model: ConsistencyModel) -> HistoryVerdict {
+        // These models require repeatable reads. A non-repeatable read is recorded as an internal anomaly that snapshot
+        // isolation forbids and read committed allows.
         let forbidden = self.anomalies.forbidden_by(Consistency::SnapshotIsolation);
         let is_repeatable = !forbidden.contains_key(&AnomalyClass::Internal);
         let mut violation = None;
@@ -193,6 +195,8 @@ impl<'a> TransactionCheck<'a, '_> {
     /// Returns whether a history can violate a model although its dependency graph has no cycle.
     fn needs_search(&self, model: Consistency) -> bool {
         match self.parsed.kind {
+            // Only the variants of snapshot isolation have a split view. They forbid overlapping appends to a key even
+            // if no read shows them, and the graph leaves the order of such appends open.
             Kind::Lists => view_for_model(model).is_split,
             Kind::Registers => model.implies(Consistency::SnapshotIsolation),
         }

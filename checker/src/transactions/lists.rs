@@ -46,7 +46,7 @@ struct KeyAccesses<'a> {
     first_phantom: Option<usize>,
 }
 
-/// A read of a key before the transaction itself wrote to it.
+/// A read that is its transaction's first access to the key.
 struct ExternalRead {
     operation: u32,
     key: u32,
@@ -62,7 +62,7 @@ pub(super) struct Lists<'a, 'p> {
     /// Later reads of a transaction that differ from the first: the reader, the key, and the transaction that appended
     /// the last element.
     repeated: Vec<(u32, u32, u32)>,
-    /// True for indeterminate operations whose effect was seen.
+    /// By operation: true if a read shows one of its writes. This decides whether an indeterminate one took effect.
     pub seen: Vec<bool>,
 }
 
@@ -558,7 +558,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         previous
     }
 
-    /// Returns the number of reads of a key before the transaction itself wrote to it.
+    /// Returns the number of reads that are their transaction's first access to the key.
     pub(super) fn reads(&self) -> usize {
         self.external.len()
     }

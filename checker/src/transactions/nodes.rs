@@ -78,8 +78,9 @@ impl Nodes {
         }
     }
 
-    /// Returns each transaction that `counts` after the last one of its client that counts and succeeded. An
-    /// indeterminate one precedes nothing, since it may have taken effect after its client gave up.
+    /// Returns the session edges `(previous, node)` among the nodes that `counts` accepts. `previous` is the last
+    /// successful transaction of the same client. An indeterminate one precedes nothing, since it may have taken effect
+    /// after its client gave up.
     pub(super) fn session_pairs(
         &self,
         operations: &[Operation],
@@ -113,6 +114,7 @@ impl Nodes {
             let fractions = |length: u64| (1..=length).map(move |position| (position << 32) / length);
             return runs().flat_map(|run| fractions(run.len() as u64)).collect();
         }
+
         // A transaction took effect before it completed, and before any that read from it completed.
         let ends: Vec<u64> = self
             .operations
@@ -141,16 +143,19 @@ impl Nodes {
             }
         }
         moments.sort_unstable();
+
+        // Consecutive completions share a helper. Once it leads to an invocation, a later completion needs a new one,
+        // or it would be ordered before that invocation.
         let mut helper: Option<u32> = None;
-        let mut is_used = true;
+        let mut needs_new_helper = true;
         for (_, is_end, node) in moments {
-            if is_end && is_used {
+            if is_end && needs_new_helper {
                 let next = builder.add_helper_node();
                 if let Some(before) = helper.replace(next) {
                     builder.add_edge(before, next, kind::TIME, NO_KEY);
                 }
             }
-            is_used = !is_end;
+            needs_new_helper = !is_end;
             let Some(helper) = helper else { continue };
             let (from, to) = if is_end { (node, helper) } else { (helper, node) };
             builder.add_edge(from, to, kind::TIME, NO_KEY);

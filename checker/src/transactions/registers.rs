@@ -31,7 +31,7 @@ use super::nodes::Nodes;
 use super::parse::{Step, Transactions, Writer};
 use crate::consistency::Consistency;
 
-/// A read of a key before the transaction itself wrote to it.
+/// A read that is its transaction's first access to the key.
 struct ExternalRead<'a> {
     operation: u32,
     key: u32,
@@ -58,7 +58,7 @@ pub(super) struct Registers<'a, 'p> {
     external: Vec<ExternalRead<'a>>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the writer.
     repeated: Vec<(u32, u32, u32)>,
-    /// True for indeterminate operations whose effect was seen.
+    /// By operation: true if a read shows one of its writes. This decides whether an indeterminate one took effect.
     pub seen: Vec<bool>,
 }
 
@@ -355,7 +355,7 @@ impl<'a, 'p> Registers<'a, 'p> {
         accesses
     }
 
-    /// Returns the number of reads of a key before the transaction itself wrote to it.
+    /// Returns the number of reads that are their transaction's first access to the key.
     pub(super) fn reads(&self) -> usize {
         self.external.len()
     }
@@ -435,6 +435,8 @@ impl KeyAccesses {
                 if after == self.writers.len() {
                     break;
                 }
+
+                // A reader that is among those writers must skip its own helper, which would lead back to it.
                 match self.writers[after..].binary_search(&reader) {
                     Ok(own) => {
                         for &other in self.writers[after..after + own].iter().take(SINGLE_EDGES_MAX) {

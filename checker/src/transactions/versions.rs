@@ -60,17 +60,22 @@ impl<'a> Versions<'a> {
         let mut priority = estimates.into_iter().map(|estimate| [estimate; 2]).collect_vec();
         let mut in_session = vec![true; priority.len()];
         let mut margin = FIRST_MARGIN;
+
         loop {
             let result = self.search(with_sessions, &in_session, &mut priority, budget);
             let refutation = match &result {
                 OrderResult::Refuted(refutation) if view != with_sessions && in_session.contains(&true) => refutation,
                 _ => return result,
             };
+
+            // The refutation stands only if its transactions also have no order without the assumed sessions.
             match self.search_among(&refutation.nodes, model, budget) {
                 OrderResult::Found(_) => {}
                 OrderResult::Refuted(_) => return result,
                 undecided @ OrderResult::Undecided(_) => return undecided,
             }
+
+            // Drop the session edges within `margin` of each refuted transaction, in the last order of commits.
             let sorted = self.accesses.nodes().sorted_by_key(|node| priority[*node as usize][1]);
             let sorted = sorted.collect_vec();
             let mut end = 0;
@@ -107,6 +112,7 @@ impl<'a> Versions<'a> {
                 _ => None,
             }
         };
+
         let nodes = shrink(refutation.nodes, model);
         let mut implied = searched_models(model);
         let weakest = implied
@@ -117,6 +123,7 @@ impl<'a> Versions<'a> {
         } else {
             shrink(nodes, weakest)
         };
+
         let confirmed = refute(&nodes, weakest);
         let anti_dependencies = confirmed
             .as_ref()

@@ -93,7 +93,7 @@ pub struct Facts<'a> {
     kept: Vec<Vec<(u64, u64)>>,
     /// For each gap, the keys that it left unchanged according to the caller, sorted. They need not exist.
     unchanged: Vec<Vec<u32>>,
-    /// For each gap with such keys, the operations that can have created it, in order of call.
+    /// For each gap with keys in `pins`, the operations that can have created it, in order of call.
     pub makers: Vec<Option<Vec<u32>>>,
     /// For each of those gaps, the keys that may have been changed in it.
     changeable: Vec<Option<BTreeSet<u32>>>,

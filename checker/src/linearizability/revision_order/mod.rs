@@ -202,6 +202,7 @@ impl<'a> ForcedOrder<'a> {
         if self.loose.is_empty() {
             return order;
         }
+
         let filling: std::collections::BTreeSet<u32> = fills.iter().copied().collect();
         let loose = self.loose.iter().copied().filter(|entry| !filling.contains(entry));
         self.insert_unordered_entries(order, loose)
@@ -221,6 +222,7 @@ impl<'a> ForcedOrder<'a> {
                 (ends.partition_point(|end| *end < call), entry)
             })
             .peekable();
+
         let mut all = Vec::with_capacity(order.len());
         for (at, entry) in order.iter().enumerate() {
             while let Some((_, loose)) = loose.next_if(|(index, _)| *index <= at) {
@@ -253,7 +255,8 @@ pub(crate) fn entries_in_revision_order(entries: &[&Entry<EtcdKv>]) -> Option<Re
     }
 }
 
-/// Does the same with the refused requests. If something does not fit, also returns the reason, for people.
+/// Like `decide`, but also checks the refused requests. If a response does not fit, also returns a description of the
+/// mismatch.
 pub(crate) fn decide_with_rejections(
     entries: &[&Entry<EtcdKv>],
     refused: &mut [RejectedRequest<'_>],
@@ -283,6 +286,7 @@ fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrde
         acts: FastHashMap::default(),
         loose: Vec::new(),
     };
+
     for (index, entry) in (0u32..).zip(entries) {
         let is_nothing = || matches!(&entry.op, Op::Txn(txn) if txn.then.is_empty() && txn.otherwise.is_empty());
         let mut slot = 0;
@@ -297,6 +301,8 @@ fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrde
                     frame.forced.push(index);
                 }
                 _ if is_nothing() => frame.loose.push(index),
+                // A completed lease revocation. It created a revision only if the lease had keys, so it may fill a gap.
+                // Otherwise it is placed by real time alone.
                 (None, None) => {
                     frame.loose.push(index);
                     frame.fillers.push(index);
@@ -313,6 +319,7 @@ fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrde
             end: entry.end.unwrap_or(u64::MAX),
         });
     }
+
     sort_by_revision(&mut frame.forced, &frame.timings);
     if let Some(conflict) = frame.check_real_time() {
         return Err(Verdict::Conflict(conflict));
@@ -333,6 +340,8 @@ fn sort_by_revision(forced: &mut Vec<u32>, timings: &[Timing]) {
         forced.sort_unstable_by_key(|index| (of(index).slot, of(index).call, *index));
         return;
     }
+
+    // Counting sort. It is stable, so reads of one revision stay in order of call.
     let mut begins = vec![0u32; span + 2];
     for index in &*forced {
         begins[(of(index).slot - first) as usize + 1] += 1;
@@ -340,6 +349,7 @@ fn sort_by_revision(forced: &mut Vec<u32>, timings: &[Timing]) {
     for at in 1..begins.len() {
         begins[at] += begins[at - 1];
     }
+
     let mut ordered = vec![0; forced.len()];
     for index in &*forced {
         let at = &mut begins[(of(index).slot - first) as usize];
@@ -391,6 +401,8 @@ impl ForcedOrder<'_> {
             // A change creates the revision that it shows, a read needs it to exist.
             let missing_to = one.revision() + u64::from(one.reads());
             let missing = newest + 1..missing_to;
+
+            // Each gap needs its own filler. Counting first also keeps a huge revision from allocating its gaps.
             if missing.end.saturating_sub(missing.start) + self.gaps.len() as u64 > self.fillers.len() as u64 {
                 let revision = missing.start + self.fillers.len().saturating_sub(self.gaps.len()) as u64;
                 return Err(match is_exclusive {
@@ -401,6 +413,7 @@ impl ForcedOrder<'_> {
                     false => Verdict::Unexplained { revision },
                 });
             }
+
             self.gaps.extend(missing.map(|revision| Gap {
                 revision,
                 at,
@@ -410,6 +423,8 @@ impl ForcedOrder<'_> {
             newest = newest.max(one.revision());
             latest_call = latest_call.max(one.call);
         }
+
+        // A filler must have begun before the earliest end of the operations that follow its gap.
         let mut first_end = u64::MAX;
         let mut behind = self.forced.len();
         for gap in self.gaps.iter_mut().rev() {
@@ -476,6 +491,7 @@ impl ForcedOrder<'_> {
         {
             return (Verdict::Linearizable(order), None);
         }
+
         self.compute_filler_effects();
         let facts = Facts::new(self, unchanged);
         let planned = plan::plan(self, &facts);

@@ -50,6 +50,7 @@ fn required_operations(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Requir
             }
         });
     }
+
     let mut demands = Vec::new();
     // By entry.
     let mut is_taken = vec![false; frame.entries.len()];
@@ -69,13 +70,18 @@ fn required_operations(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Requir
                 KeyState::Here(now, _) => now,
                 KeyState::Absent => None,
             };
+
             let gap = fact.modified().and_then(|modified| frame.gap(modified));
             let is_new = gap.is_some() && seen_with != fact.modified();
             seen_with = fact.modified().or(seen_with);
             let after = std::mem::replace(&mut since, fact.revision);
+            // No filler is needed if the value is unchanged and no new mod revision points to a gap, or if the mod
+            // revision is not a gap.
             if now == std::mem::replace(&mut value, now) && !is_new || fact.modified().is_some() && gap.is_none() {
                 continue;
             }
+
+            // A mod revision names the exact gap. Otherwise any gap since the key was last known will do.
             let behind = |revision| frame.gaps.partition_point(|gap| gap.revision <= revision);
             let gaps = gap.map_or(behind(after)..behind(fact.revision), |gap| gap..gap + 1);
             let makers = makers.get(&(key, now)).map_or(&[][..], Vec::as_slice);

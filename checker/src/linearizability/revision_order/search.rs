@@ -86,7 +86,8 @@ pub struct Search<'a> {
     pub fills: Vec<Option<usize>>,
     /// By entry: the number of times that it was taken from a segment.
     taken: Vec<u8>,
-    /// By entry: the need that it is kept for.
+    /// By entry: the index in `needs` that it is kept for. Only the segment of that need may take it. This matching of
+    /// requests to needs is separate from `reserved`, which matches requests to gaps.
     kept: Vec<Option<usize>>,
     needs: Vec<SegmentShortage>,
     segments: Vec<Segment>,
@@ -109,6 +110,7 @@ impl<'a> Search<'a> {
                 reserved[filler as usize] = Some(gap);
             }
         }
+
         let mut segments: Vec<Segment> = Vec::new();
         for gap in 0..frame.gaps.len() {
             match segments
@@ -141,11 +143,14 @@ impl<'a> Search<'a> {
 
     /// Searches every segment, then again those that lost a request, and those that concern a refusal without a reason.
     pub fn run(mut self) -> Outcome {
+        // The entries before the first gap depend on no choice.
         let mut start = SegmentAttempt::new(&mut self, Segment::default(), EtcdKv::default());
         if start.replay(0).is_err() {
             return Outcome::Nothing(start.failure);
         }
         self.state = start.state;
+
+        // Each gap with known makers needs a different one of them.
         for gap in 0..self.frame.gaps.len() {
             if self.facts.makers[gap].is_some() && !self.reserve(gap, &|_| false, &mut BTreeSet::new()) {
                 let at = self.frame.gaps[gap].at;
@@ -154,6 +159,7 @@ impl<'a> Search<'a> {
                 return Outcome::Nothing(Some(Failure { at, what, why: None }));
             }
         }
+
         let mut due: BTreeSet<usize> = (0..self.segments.len()).collect();
         loop {
             while let Some(index) = due.pop_first() {
@@ -161,6 +167,8 @@ impl<'a> Search<'a> {
                     return outcome;
                 }
             }
+
+            // Other fillers may justify a refusal, so merge the segments that it depends on and search them again.
             let is_unfounded = |refusal: &u32| {
                 let refused = &self.refused[*refusal as usize];
                 !self.is_rejection_justified(refused, &self.state, &|filler| self.fills[filler as usize].is_some())
@@ -179,6 +187,7 @@ impl<'a> Search<'a> {
                 break;
             }
         }
+
         let mut found = vec![0; self.frame.gaps.len()];
         for (filler, gap) in (0..).zip(&self.fills) {
             if let Some(gap) = gap {
@@ -201,31 +210,38 @@ impl<'a> Search<'a> {
     fn solve_segment(&mut self, index: usize, due: &mut BTreeSet<usize>) -> Result<(), Outcome> {
         let segment = self.segments[index].clone();
         let gaps = segment.gaps.clone();
+
+        // Release the fillers that an earlier search of this segment chose.
         for filler in self.preferred[gaps.clone()].iter().flatten() {
             let fills = &mut self.fills[*filler as usize];
             *fills = fills.filter(|gap| !gaps.contains(gap));
         }
+
         let begin = self.revision(gaps.start);
         let end = self.revision(gaps.end);
-        let is_next = self.state.revision() < begin;
-        let mut state = match is_next {
+        // If the state ends before this segment, the search extends it. Otherwise the search works on a copy, and only
+        // the revisions of this segment are replaced afterwards.
+        let extends_state = self.state.revision() < begin;
+        let mut state = match extends_state {
             true => mem::take(&mut self.state),
             false => self.state.clone(),
         };
         state.revert(begin - 1);
+
         let mut attempt = SegmentAttempt::new(self, segment, state);
         // Taking a request from another segment forces a new search there, so that is the last resort.
         let mut ended = attempt.run(false, ISOLATED_STEPS);
         if ended != AttemptResult::Found {
             ended = attempt.run(true, u64::MAX / 2);
         }
+
         let state = attempt.state;
         let fills = attempt.fills;
         let wanted = attempt.wanted;
         let failure = attempt.failure;
         match ended {
             AttemptResult::Found => {
-                match is_next {
+                match extends_state {
                     true => self.state = state,
                     false => self.state.replace(&state, begin..end),
                 }
@@ -242,7 +258,9 @@ impl<'a> Search<'a> {
             AttemptResult::Nothing if wanted.is_empty() => return Err(Outcome::Nothing(failure)),
             AttemptResult::Nothing => {}
         }
-        if is_next {
+
+        // The segment needs a request that it was not allowed to take. Keep one for it, and try again.
+        if extends_state {
             self.state = state;
             self.state.revert(begin - 1);
         }
@@ -251,7 +269,7 @@ impl<'a> Search<'a> {
             requests: wanted.into_iter().collect(),
         });
         let mut visited = BTreeSet::new();
-        if !self.reserve_request(self.needs.len() - 1, &mut visited) {
+        if !self.keep_request_for_need(self.needs.len() - 1, &mut visited) {
             let segments: BTreeSet<usize> = visited
                 .iter()
                 .map(|need| self.segment_of(self.needs[*need].gap))
@@ -262,6 +280,7 @@ impl<'a> Search<'a> {
                 false => self.budget_exhausted(gaps.start),
             });
         }
+
         due.insert(index);
         let lost = self.kept.iter().zip(&self.fills).filter_map(|(need, gap)| {
             let need = self.segment_of(self.needs[(*need)?].gap);
@@ -317,11 +336,12 @@ impl<'a> Search<'a> {
     }
 
     /// Keeps one of its requests for a need, if need be by giving another need a new one.
-    fn reserve_request(&mut self, need: usize, visited: &mut BTreeSet<usize>) -> bool {
+    fn keep_request_for_need(&mut self, need: usize, visited: &mut BTreeSet<usize>) -> bool {
         visited.insert(need);
         for at in 0..self.needs[need].requests.len() {
             let request = self.needs[need].requests[at] as usize;
-            if self.kept[request].is_none_or(|other| !visited.contains(&other) && self.reserve_request(other, visited))
+            if self.kept[request]
+                .is_none_or(|other| !visited.contains(&other) && self.keep_request_for_need(other, visited))
             {
                 self.kept[request] = Some(need);
                 return true;
@@ -345,7 +365,8 @@ impl<'a> Search<'a> {
             self.segments
                 .partition_point(|segment| self.revision(segment.gaps.start) <= revision)
         };
-        // An operation that fills a gap cannot take effect after the last revision.
+        // An unused filler may justify this refusal by taking effect after the last known revision. Any gap may have
+        // used up that filler, so all of them matter.
         let first = match refused.last > self.state.revision() {
             true => 0,
             false => begun_by(refused.first).saturating_sub(1),
@@ -354,6 +375,7 @@ impl<'a> Search<'a> {
         let (Some(one), Some(last)) = (joined.first(), joined.last()) else {
             return false;
         };
+
         let refusals = joined.iter().flat_map(|segment| segment.refusals.iter().copied());
         self.segments.insert(
             first,

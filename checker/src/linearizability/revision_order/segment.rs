@@ -213,6 +213,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             if self.search.steps > steps_max {
                 return AttemptResult::TooHard(self.deepest);
             }
+
             if gap > self.deepest {
                 self.deepest = gap;
                 self.restarts.since = 0;
@@ -221,6 +222,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 self.restart();
                 continue;
             }
+
             let conflicts = match self.next_candidate(gap) {
                 Some(filler) => match self.fill(gap, filler) {
                     Ok(()) => {
@@ -333,10 +335,13 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 })
                 && facts.can_fill(frame, *filler, gap)
         };
+
         let mut found = match &level.alternatives {
             None => level.first.filter(fits),
             Some(alternatives) => alternatives.requests.iter().copied().find(fits),
         };
+
+        // Two passes over the fillers that have begun: first those that are neither used nor reserved, then all.
         let mut next = level.next;
         while found.is_none() && next < 2 * begun {
             let filler = fillers[(from + next) % begun];
@@ -346,6 +351,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             }
             next += 1;
         }
+
         let level = self.level(gap);
         level.next = next;
         level.from = Some(from);
@@ -383,14 +389,16 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             _ => changed.extend(0..known.keys.len() as u32),
         }
         let at = self.search.frame.gaps[gap].at;
-        let is_kept =
+        let is_forbidden_change =
             |key: &u32| !known.may_change(*key, gap) && self.state.has_changed(known.keys[*key as usize], revision);
-        if self.state.revision() != revision || changed.iter().any(is_kept) {
+        // The filler must create this revision, and change only keys that the history allows to change in it.
+        if self.state.revision() != revision || changed.iter().any(is_forbidden_change) {
             let keys = self.decisive_keys(op.txn(), revision - 1, true);
             let mut conflicts = self.conflicts(&keys, gap, revision - 1, at);
             conflicts.add(gap, Alternatives::ANY);
             return Err(conflicts);
         }
+
         match known.keys.len() as u32 {
             all if all as usize <= FEW_KEYS => changed = (0..all).collect(),
             _ => changed.extend(known.pins[gap].iter().map(|(key, _)| *key)),
@@ -409,6 +417,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             self.level(gap).chosen = None;
             return Err(conflicts.unwrap_or_default());
         }
+
         // A request takes effect only once. This is tested late, so that only a request that fits causes a conflict.
         if let Some(&other) = self.fills.get(&filler) {
             // If the search returns to the other gap, it should try another request there and leave this one.
@@ -420,10 +429,12 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             }
             return Err(ConflictSet::any([other, gap]));
         }
+
         if !self.search.may_take_request(filler, &self.segment, self.may_steal) {
             self.wanted.insert(filler);
             return Err(ConflictSet::any([gap]));
         }
+
         let fills = &self.fills;
         if let Err(seen) = self.search.assign(gap, filler, &|other| fills.contains_key(&other)) {
             let blocking = seen.iter().filter_map(|seen| self.fills.get(seen).copied());
@@ -446,6 +457,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             if entry.step(&mut self.state) {
                 continue;
             }
+
             let before = frame.at(at).revision_before();
             self.state.revert(before);
             let (keys, oldest) = self.accessed_keys(entry.op.txn(), before);
@@ -503,7 +515,8 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 continue;
             }
             let conflicts = match refused.last > self.state.revision() {
-                // An operation that fills a gap cannot take effect after the last revision.
+                // An unused filler may justify this refusal by taking effect after the last known revision. Any gap may
+                // have used up that filler, so all of them matter.
                 true => ConflictSet::any(self.segment.gaps.start..next),
                 false => {
                     let (keys, oldest) = self.accessed_keys(Some(refused.txn), refused.first);
@@ -549,6 +562,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             facts::KeyMismatch::Source(due) => return self.conflicts_for_missing(key, due, next, revision, position),
             facts::KeyMismatch::Count { created, is_low } => (created, is_low),
         };
+
         // A version that is too low could be raised where the key was not changed, and one that is too high elsewhere.
         let search = &self.search;
         let start = self.segment.gaps.start;
@@ -593,6 +607,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             .state
             .values(name, search.revision(start) - 1)
             .any(|value| value == due.value);
+
         // A writer that is used may have taken its other branch, also the last one, which is not among `fills` yet.
         let newest = self.path.last().and_then(|level| level.chosen);
         let used = due
@@ -615,8 +630,9 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
     }
 
     /// Returns the keys that decide what a transaction does at a revision. Without a transaction it is the end of a
-    /// lease, which may concern every key. If nothing was changed, they include those that could have been deleted.
-    fn decisive_keys(&self, txn: Option<&Txn>, revision: u64, has_deletes: bool) -> Vec<(u32, KeyAspect)> {
+    /// lease, which may concern every key. `include_deletes` adds the keys of its deletes, whose existence decides
+    /// whether a delete changes anything.
+    fn decisive_keys(&self, txn: Option<&Txn>, revision: u64, include_deletes: bool) -> Vec<(u32, KeyAspect)> {
         let facts = self.search.facts;
         let Some(txn) = txn else {
             return (0..facts.keys.len() as u32)
@@ -625,7 +641,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         };
         let mut keys = Vec::new();
         self.state
-            .decide(txn, revision, has_deletes, &mut |first, end, is_counted| {
+            .decide(txn, revision, include_deletes, &mut |first, end, is_counted| {
                 let aspect = if is_counted {
                     KeyAspect::Numbers
                 } else {
@@ -642,6 +658,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         let frame = self.search.frame;
         let facts = self.search.facts;
         let start = self.segment.gaps.start;
+
         // By key: the last revision at which answers determine it, the one at which it matters, and what of it matters.
         let mut open: BTreeMap<u32, (u64, u64, KeyAspect)> = BTreeMap::new();
         let require =
@@ -671,6 +688,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 conflicts.add(at, Alternatives::ANY);
                 continue;
             };
+
             let txn = frame.filler_txn(chosen);
             let mut changed = txn.map(|txn| facts.changed_by(txn)).into_iter().flatten();
             let has_changed = txn.is_none() || changed.any(|key| open.contains_key(&key));

@@ -41,25 +41,29 @@ impl<S: Spec> Wgl<'_, S> {
             .map(|class| (class as u32, self.count_available(class, deadline) as u32))
             .filter(|&(class, begun)| begun > 0 && self.is_class_useful(class))
             .collect();
+
         let mut nodes = vec![ClosureNode {
             state: here.state.clone(),
             value: here.value,
             classes: Vec::new(),
         }];
         let mut by_state: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(here.state.fingerprint(), vec![0])]);
+
         let mut at = 0;
         while at < nodes.len() {
             if nodes.len() > self.closure_states_max || at * begun.len() > ATTEMPTS_PER_STATE * self.closure_states_max
             {
                 return None;
             }
+
             for &(class, begun) in &begun {
                 let node = &nodes[at];
                 let unknown = &self.prepared.unknown[class as usize];
-                // An operation that would be overwritten at once need not be linearized.
+                // An overwrite erases the effect of the operations before it, so it is only tried from node 0.
                 if unknown.overwrites && at > 0 {
                     continue;
                 }
+
                 self.steps += 1;
                 let mut state = node.state.clone();
                 state.invoke(&self.partition.entries[unknown.entries[0] as usize].op);
@@ -69,6 +73,7 @@ impl<S: Spec> Wgl<'_, S> {
                 {
                     continue;
                 }
+
                 let value = if unknown.makes == NONE {
                     node.value
                 } else {
@@ -81,6 +86,7 @@ impl<S: Spec> Wgl<'_, S> {
                 if ways.iter().any(|&way| is_sub_multiset(&nodes[way].classes, &classes)) {
                     continue;
                 }
+
                 if let Some(lost) = self
                     .growth
                     .as_ref()
@@ -93,6 +99,7 @@ impl<S: Spec> Wgl<'_, S> {
                     self.record_missing_writer(node.value, &node.classes);
                     continue;
                 }
+
                 // This test comes last: a class counts as missing only if one more of it would really have helped.
                 let used_here = node.classes.iter().filter(|&&used| used == class).count() as u32;
                 if self.used[class as usize] + used_here >= begun {
@@ -100,6 +107,7 @@ impl<S: Spec> Wgl<'_, S> {
                     self.path[top].lack.record_exhausted(class, begun - used_here);
                     continue;
                 }
+
                 by_state.entry(fingerprint).or_default().push(nodes.len());
                 nodes.push(ClosureNode { state, value, classes });
             }

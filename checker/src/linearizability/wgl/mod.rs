@@ -292,6 +292,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             for index in 0..self.opens.last().len() {
                 let op_index = self.opens.last()[index];
                 let leads = awaited != NONE && self.required(op_index).makes == awaited;
+                // The duplicate test marks the operation, so it precedes the test of `below`: an operation that was
+                // already tried must still rule out its duplicates.
                 if leads != leading
                     || self.observes_other_value(value, op_index)
                     || self.has_earlier_duplicate(op_index)
@@ -327,7 +329,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
         for (index, from) in nodes.iter().enumerate().skip(node) {
             for &op_index in open.iter().filter(|&&op_index| op_index >= below) {
-                // An operation that would be overwritten at once need not be linearized.
+                // An overwrite would erase the effect of the indeterminate operations before it, and
+                // `descend_by_required` has already tried it without them.
                 if index > 0 && self.required(op_index).overwrites {
                     continue;
                 }
@@ -574,7 +577,8 @@ impl<'a, S: Spec> Wgl<'a, S> {
             return false;
         };
         let Some(taken) = parent.taken.take() else { return false };
-        // The parent fails for its children's reasons too, or a later lookup would prune a path that has them left.
+        // The parent inherits the classes that its child ran out of. Otherwise its cached failure would also prune
+        // paths that still have operations of those classes.
         parent
             .lack
             .merge_from_child(&taken.indeterminate, frame.lack.as_slice());

@@ -114,6 +114,7 @@ impl IndexedPartition {
         let mut required = Vec::with_capacity(partition.entries.len());
         let mut unknown: Vec<IndeterminateClass> = Vec::new();
         let mut compared: Vec<u32> = Vec::new();
+
         // Operations with the same input and result are classified once, and share an entry here.
         let mut kinds: Vec<RequiredOperation> = Vec::new();
         let mut twins: FastHashMap<(&S::Op, &Option<S::Ret>), u32> = FastHashMap::default();
@@ -135,6 +136,7 @@ impl IndexedPartition {
                 });
                 kinds.len() as u32 - 1
             });
+
             let kind = kinds[twin as usize];
             if let Some(end) = entry.end {
                 // A compare-and-set without a result may or may not have written, so values cannot be tracked.
@@ -159,6 +161,8 @@ impl IndexedPartition {
                 }
             }
         }
+
+        // Number the required operations by end, then list those numbers by call.
         sort_by_number(&mut required, |operation| operation.end);
         let mut by_entry = vec![NONE; partition.entries.len()];
         for (r, operation) in (0u32..).zip(&required) {
@@ -168,6 +172,7 @@ impl IndexedPartition {
         sort_by_number(&mut by_entry, |r| {
             partition.entries[required[*r as usize].entry as usize].call
         });
+
         let values = known.then(|| {
             let mut values = ValueCounts {
                 observers: vec![0; numbers.0.len()],
@@ -187,6 +192,7 @@ impl IndexedPartition {
             }
             values
         });
+
         Self {
             required,
             by_call: by_entry,

@@ -59,6 +59,7 @@ impl VersionChains {
                 }
             }
         }
+
         let mut chains = Self {
             reads: Groups::new(nodes.len(), || reads.iter().copied()),
             readers: Groups::new(count, || reads.iter().map(|&(node, version)| (version, node))),
@@ -67,6 +68,7 @@ impl VersionChains {
             chain_of: Vec::new(),
             last: Vec::new(),
         };
+
         let mut chain_of = vec![NONE; count];
         let mut last = vec![NONE; count];
         for chain in (0..count as u32).filter(|version| is_first[*version as usize]) {
@@ -102,6 +104,7 @@ impl VersionChains {
                 }
             }
         }
+
         // The chain of the initial value precedes all others. Two hubs per key keep the number of edges linear.
         let last_initial = |key: u32| self.last[accesses.version_count() + key as usize];
         for key in 0..accesses.keys() as u32 {
@@ -112,6 +115,7 @@ impl VersionChains {
             let writer = Some(self.writers[last as usize]).filter(|writer| *writer != INITIAL);
             edges.extend(writer.map(|writer| (states.commit(writer), all_written)));
         }
+
         for node in accesses.nodes() {
             let blind = accesses.versions(node);
             for (_, key) in blind.filter(|(version, _)| self.chain_of[*version as usize] == *version) {

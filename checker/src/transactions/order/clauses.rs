@@ -83,11 +83,13 @@ impl Clauses {
             if conflict.is_some() || value(other) == Some(true) {
                 return true;
             }
+
             if let Some(at) = (2..literals.len()).find(|at| value(literals[*at]) != Some(false)) {
                 literals.swap(1, at);
                 self.watchers[literals[1] as usize].push(id);
                 return false;
             }
+
             match value(other) {
                 None => self.assign(other, id),
                 Some(_) => conflict = Some(id),
@@ -106,6 +108,7 @@ impl Clauses {
         if level == 0 {
             return None;
         }
+
         // Replaces literals of the last decision's level by their reasons, newest first, until only one is left.
         let mut literals = Vec::new();
         let mut premises = Vec::new();
@@ -123,6 +126,7 @@ impl Clauses {
                     }
                 }
             }
+
             let is_met = |literal: &Literal| self.met[*literal as usize / 2] == id;
             let newest = self.trail[..at].iter().rposition(is_met);
             at = newest.expect("a conflict involves the last decision");
@@ -132,17 +136,20 @@ impl Clauses {
             }
             reason = self.assignment(self.trail[at]).reason;
         };
+
         // The two literals that are undone first must be the watched ones.
         literals.sort_unstable_by_key(|literal| std::cmp::Reverse(self.assignment(*literal).level));
-        let kept = literals.first().map_or(0, |literal| self.assignment(*literal).level) as usize;
+        let backjump_level = literals.first().map_or(0, |literal| self.assignment(*literal).level) as usize;
         literals.insert(0, implied);
         if let [first, second, ..] = literals[..] {
             self.watchers[first as usize].push(id);
             self.watchers[second as usize].push(id);
         }
         self.push(literals, premises);
-        let undone = self.trail.split_off(self.decisions[kept]);
-        self.decisions.truncate(kept);
+
+        // Return to the highest level among the other literals. They are all false there, which forces `implied`.
+        let undone = self.trail.split_off(self.decisions[backjump_level]);
+        self.decisions.truncate(backjump_level);
         for literal in &undone {
             self.assignments[*literal as usize / 2] = None;
         }

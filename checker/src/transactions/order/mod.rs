@@ -1,4 +1,5 @@
-//! Searches for an order of transactions over registers that explains every read.
+//! Searches for an order of transactions that explains every read. Registers need it for snapshot isolation and
+//! serializability, and lists only for snapshot isolation.
 //!
 //! The reads link the versions of a key into chains (`chains`). For each pair of chains of a key, one of the two must
 //! come first, and either choice adds edges to the dependency graph. The history is valid exactly if some combination
@@ -148,7 +149,9 @@ struct Polygraph<'a> {
 }
 
 impl Polygraph<'_> {
-    /// Returns the edges that put one chain before another, as two groups of sources, each with its target.
+    /// Returns the edges that put one chain before another, as two groups of sources, each with its target. They lead
+    /// to the later chain's first writer: rw edges from the readers of the earlier chain's last version, and a ww edge
+    /// from the writer of that version.
     fn edges(&self, [earlier, later]: [u32; 2]) -> [(Vec<u32>, u32); 2] {
         let chains = &self.chains;
         let states = &self.states;
@@ -178,6 +181,8 @@ impl Polygraph<'_> {
                         .into_iter()
                         .flatten(),
                 );
+
+                // A hub stands for the chain of its key's initial version, which is numbered after all written ones.
                 let hub = state.checked_sub(states.first_hub);
                 chains.extend(hub.map(|hub| self.accesses.version_count() as u32 + hub / 2));
             }
@@ -251,6 +256,7 @@ impl<'a> OrderSearch<'a> {
                 };
 
                 // The order stays as it is, so the choices that are undone cost nothing unless they overlap again.
+                // `learn` has appended one literal to the trail, and its edges are not in the graph yet.
                 let kept = self.clauses.trail.len() - 1;
                 self.dag.truncate(self.applied[kept]);
                 self.applied.truncate(kept);
@@ -382,6 +388,8 @@ impl<'a> Replay<'a> {
         let begins = state == states.begin(node);
         let commits = state == states.commit(node);
 
+        // Two chains overlap if a writer begins while another writer of the key is uncommitted, or if a blind write
+        // commits while the current version still has reads to come.
         let overlap = accesses.versions(node).find_map(|(version, key)| {
             let current = self.current[key as usize];
             let is_blind = chains.chain_of[version as usize] == version;
