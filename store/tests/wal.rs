@@ -241,6 +241,37 @@ fn a_new_segment_without_a_batch_leaves_the_watermark_as_it_was() {
 }
 
 #[test]
+fn segment_with_torn_first_batch_survives_removal_of_earlier_segments() {
+    block_on(async {
+        let large = "x".repeat(3000);
+        let first = entries(None, 1, &[&large]);
+        let purged = first[0].position;
+        let second = Ask::Append(entries(Some(purged), 1, &[&large]));
+        let states = live(&[Ask::Vote(ballot(1)), Ask::Append(first), second.clone()], 4096).await;
+        let (disk, mut expected) = states.into_iter().next_back().expect("states");
+        assert_eq!(disk.paths().len(), 2);
+
+        let env = MemoryEnv::on(disk.after(|path, bytes| {
+            if path != FIRST_SEGMENT {
+                bytes[SEGMENT_HEAD_BYTES..].fill(0);
+            }
+        }));
+        let (wal, _) = Wal::open(&env, settings(4096)).await.expect("opens");
+        second.make(&wal).await;
+        Ask::Purge(purged).make(&wal).await;
+        Ask::Purge(purged).fold(&mut expected);
+
+        // The writer removes the purged segment before it takes the next request.
+        Ask::Append(Vec::new()).make(&wal).await;
+        assert_eq!(env.disk.paths().len(), 1);
+        assert_eq!(
+            recover(env.disk.after(|_, _| {}), 4096).await.expect("recovers"),
+            expected
+        );
+    });
+}
+
+#[test]
 fn every_flipped_bit_is_reported_with_its_location() {
     block_on(async {
         for segment_bytes in [4096, 256] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use futures_util::lock::Mutex as AsyncMutex;
 use openraft::Raft;
-use openraft::errors::{Fatal, InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use openraft_rt::{AsyncRuntime, WatchReceiver as _};
 use rand_chacha::rand_core::Rng as _;
 use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
@@ -277,9 +277,7 @@ impl<E: Env> Node<E> {
             node.inner.gate.open();
             drop(E::Runtime::spawn(node.clone().record_roles()));
         } else if begins_alone {
-            node.begin()
-                .await
-                .map_err(|error| StartError::Consensus(error.to_string()))?;
+            node.begin().await?;
         }
         drop(E::Runtime::spawn(node.clone().run_handshakes()));
         drop(E::Runtime::spawn(node.clone().follow_membership()));
@@ -703,7 +701,6 @@ async fn initialize_cluster<E: Env>(
         // A vote or an entry of another member came first, which is just as good.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(RaftError::APIError(error)) => Err(StartError::Consensus(error.to_string())),
-        Err(RaftError::Fatal(error @ Fatal::StorageError(_))) => Err(StartError::Consensus(error.to_string())),
         Err(RaftError::Fatal(error)) => Err(StartError::Consensus(error.to_string())),
     }
 }

@@ -148,8 +148,10 @@ impl<E: Env> Wal<E> {
             is_purging: false,
         };
 
-        if writer.active.is_none() {
-            writer.add_segment(0).await?;
+        match writer.active {
+            None => writer.add_segment(0).await?,
+            Some((_, _, offset)) if offset == SEGMENT_HEAD_BYTES as u64 => writer.rewrite_opening_state().await?,
+            Some(_) => {}
         }
 
         writer.watermark = match source {
@@ -665,6 +667,21 @@ impl<E: Env> Writer<E> {
         });
         self.publish_segments();
         self.raise_watermark(true).await
+    }
+
+    /// Writes the first batch of the active segment again after a crash has torn it. Once the earlier segments are
+    /// purged, it is the only record of the vote and of the hash chain.
+    async fn rewrite_opening_state(&mut self) -> Result<(), WalError> {
+        let mut batch = Vec::new();
+        frame::begin_batch(&mut batch);
+        Record::State(self.state.state()).encode(&mut batch);
+        self.write(batch, self.state.state(), None).await?;
+
+        let path = self.active_path();
+        if let Some((file, _, _)) = &self.active {
+            file.sync_data().await.map_err(|e| WalError::io("sync", &path, &e))?;
+        }
+        Ok(())
     }
 
     fn publish_segments(&self) {
