@@ -69,6 +69,10 @@ pub struct Observations {
 pub use Observations as Observed;
 
 impl Observations {
+    pub(crate) fn has_unrecovered_node(&self) -> bool {
+        self.progress.iter().flatten().any(|node| node.read_after.is_none())
+    }
+
     pub(crate) fn have_replicas_diverged(&self) -> bool {
         self.agreement
             .as_ref()

@@ -178,7 +178,10 @@ impl<'a, W: World> Phases<'a, W> {
         is_final: bool,
         seen: &mut Observations,
     ) -> Vec<NodeReads> {
-        let bound = self.spec.checks.liveness_bound;
+        let bound = match self.has_given_up(seen) {
+            true => self.spec.config.op_timeout() * 2,
+            false => self.spec.checks.liveness_bound,
+        };
 
         // Client numbers go to the workload first, then to the liveness phase (one per node), then to these reads.
         let first = self.spec.clients.count + self.spec.nodes_max();
@@ -198,7 +201,7 @@ impl<'a, W: World> Phases<'a, W> {
 
     /// Compares the replicas while there are no writes.
     async fn compare_replicas(&self, seen: &mut Observations) {
-        if self.has_workload_ended() {
+        if self.has_workload_ended() || self.has_given_up(seen) {
             return;
         }
 
@@ -507,6 +510,12 @@ impl<'a, W: World> Phases<'a, W> {
     fn begin(&self, phase: Phase) {
         Harness::current().log(|| tracing::info!(?phase, "phase started"));
         self.recorder.phase(phase);
+    }
+
+    /// Returns true if a test of a search has already waited the whole liveness bound for a node. Each later stage
+    /// would wait as long again.
+    fn has_given_up(&self, seen: &Observations) -> bool {
+        self.spec.config.is_part_of_search && seen.has_unrecovered_node()
     }
 
     fn has_workload_ended(&self) -> bool {

@@ -93,7 +93,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     seen.unexpected_exits = cluster.unexpected_exits().iter().map(ToString::to_string).collect();
     seen.add_harness_errors(Vec::from_iter(cluster.exit_caused_by_disk()));
 
-    if spec.config.skips_shutdown {
+    if spec.config.is_part_of_search {
         drop(cluster);
     } else if let Err(error) = cluster.shutdown().await {
         let error = format!("the cluster did not shut down cleanly: {error}");

@@ -21,6 +21,8 @@ pub(super) struct CrashPlan {
     pub level: Level,
     /// False if the store only promises to survive plain kills.
     pub fails_power: bool,
+    /// True if some recordings have a sync that fails.
+    pub fails_syncs: bool,
     /// True if the store promises that any majority of its nodes serves.
     pub promises_failover: bool,
     /// The factor by which recordings are longer than in a test of 30 seconds.
@@ -32,17 +34,14 @@ impl CrashPlan {
         let is_cluster = spec.cluster.nodes > 1;
         let requested = spec.config.filesystem.as_deref();
         let is_ext4 = requested.map_or(is_cluster, |name| name == "ext4");
-        let is_tolerated = !spec
-            .checks
-            .extensions
-            .search
-            .not_tolerated
-            .contains(&Assumption::PowerFailures);
+        let tolerates = |assumption| !spec.checks.extensions.search.not_tolerated.contains(&assumption);
         Self {
             is_cluster,
             level: if is_ext4 { Level::Ext4 } else { Level::Posix },
             // Power failures are the purpose of a test of one node, and of `--filesystem`.
-            fails_power: is_tolerated || !is_cluster || requested.is_some(),
+            fails_power: tolerates(Assumption::PowerFailures) || !is_cluster || requested.is_some(),
+            // A search tests only what the store claims.
+            fails_syncs: !is_cluster && (!spec.config.is_part_of_search || tolerates(Assumption::DiskErrors)),
             promises_failover: spec.system.promises_failover || spec.system.leadership == Leadership::Elected,
             scale: (spec.time_limit.as_secs() / 30).clamp(1, SCALE_MAX) as usize,
         }

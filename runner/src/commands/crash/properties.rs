@@ -76,7 +76,7 @@ fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Pr
     properties.extend(by_file_operation(results));
     for (kind, id, situation) in SITUATIONS
         .into_iter()
-        .filter(|(kind, ..)| !plan.is_cluster || *kind != CrashKind::FailedSync)
+        .filter(|(kind, ..)| plan.fails_syncs || *kind != CrashKind::FailedSync)
     {
         let count = results.tried.get(&kind).copied().unwrap_or(0);
         let tried = Assessment::counted(count, plural(count, "state"));

@@ -26,6 +26,7 @@ pub(super) struct TimeLimits {
     limits_starts: bool,
     slowest_start: Mutex<Option<Duration>>,
     has_begun: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 impl TimeLimits {
@@ -35,7 +36,13 @@ impl TimeLimits {
             limits_starts,
             slowest_start: Mutex::default(),
             has_begun: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
         }
+    }
+
+    /// Notes that the search has failed. A late test can then no longer change its verdict.
+    pub fn note_failure(&self) {
+        self.has_failed.store(true, Ordering::SeqCst);
     }
 }
 
@@ -86,14 +93,15 @@ impl Cutoff {
         let slowest = lock(&self.limits.slowest_start).filter(|_| self.limits.limits_starts);
         let is_stuck = slowest.is_some_and(|slowest| now > self.began + slowest * START_FACTOR + START_MARGIN);
         let is_late = !self.is_first && self.limits.deadline.is_some_and(|deadline| now > deadline);
-        match *lock(&self.stage) {
-            Some(Stage::Start) if is_stuck => Some("its cluster needed far longer to start than the others"),
-            None | Some(Stage::Start | Stage::Safety | Stage::Narrow) if is_late => {
-                Some("it was still running at the end of the budget")
-            }
-            // The liveness bound limits the later stages, and a store that hangs needs all of it to fail.
-            _ => None,
+        let stage = *lock(&self.stage);
+
+        // A store that hangs needs the whole liveness bound to fail, so the stages after the faults may overrun.
+        let may_overrun = !matches!(stage, None | Some(Stage::Start | Stage::Safety | Stage::Narrow))
+            && !self.limits.has_failed.load(Ordering::SeqCst);
+        if is_stuck && stage == Some(Stage::Start) {
+            return Some("its cluster needed far longer to start than the others");
         }
+        (is_late && !may_overrun).then_some("it was still running at the end of the budget")
     }
 }
 
@@ -112,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interrupts_stuck_starts_and_late_faults_but_no_recovery() {
+    fn interrupts_stuck_starts_and_tests_past_the_budget() {
         const HOUR: Duration = Duration::from_secs(3600);
         let limits = Arc::new(TimeLimits::new(2 * HOUR, true));
         let [first, second] = [(); 2].map(|()| Cutoff::new(&limits, &Arc::default()));
@@ -127,5 +135,9 @@ mod tests {
         assert!(!is_cut(&second, Stage::Safety, 1));
         assert!(is_cut(&second, Stage::Safety, 3));
         assert!(!is_cut(&second, Stage::Liveness, 3));
+
+        limits.note_failure();
+        assert!(!is_cut(&second, Stage::Liveness, 1));
+        assert!(is_cut(&second, Stage::Liveness, 3));
     }
 }

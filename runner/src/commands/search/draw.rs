@@ -110,7 +110,7 @@ impl SearchSpace {
             // The states of a crash test are independent, so one failure does not spoil the others.
             fail_fast: !is_crash_test || given.fail_fast,
             no_sensitivity: true,
-            skips_shutdown: true,
+            is_part_of_search: true,
             ..given.with_seed(seed)
         }
     }

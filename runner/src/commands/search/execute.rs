@@ -111,6 +111,7 @@ struct SearchSource<'a> {
     /// `None` if the number of jobs follows the machine's load.
     jobs: Option<usize>,
     limit: JobLimit,
+    time_limits: Arc<TimeLimits>,
 }
 
 impl Search {
@@ -136,6 +137,9 @@ impl Search {
         journal.append(Entry::Space(self.space.features()))?;
         journal.append(Entry::Required(self.space.required.clone()))?;
 
+        let used_before = Duration::from_millis(earlier.iter().map(|test| test.elapsed_ms).max().unwrap_or(0));
+        let time_left = self.budget.saturating_sub(used_before);
+        let limits = Arc::new(TimeLimits::new(time_left, !self.space.has_build));
         let series = Arc::<CrashSeries>::default();
         let mut source = SearchSource {
             search: self,
@@ -153,7 +157,7 @@ impl Search {
             current_test: String::new(),
             overheads: Vec::new(),
             began: Instant::now(),
-            used_before: Duration::from_millis(earlier.iter().map(|test| test.elapsed_ms).max().unwrap_or(0)),
+            used_before,
             tests: earlier.len() as u64,
             drawn: 0,
             follow_ups: 0,
@@ -161,12 +165,12 @@ impl Search {
                 .jobs
                 .or_else(|| self.space.backend.driver().runs_collide().then_some(1)),
             limit: JobLimit::new(),
+            time_limits: Arc::clone(&limits),
         };
         source.resume(entries);
         series.add_tried(&self.tried_before);
         source.journal_crash_states()?;
 
-        let time_left = self.budget.saturating_sub(source.used_before);
         let batch = Batch {
             budget: Some(time_left),
             stop: if self.space.base.fail_fast {
@@ -178,7 +182,6 @@ impl Search {
             interrupted,
         };
         let points = PointHistory::default();
-        let limits = Arc::new(TimeLimits::new(time_left, !self.space.has_build));
         let ended = batch.run(&mut source, |(drawn, reduction), abort| {
             let cutoff = Cutoff::new(&limits, abort);
             if drawn.settings.config.crash_test {
@@ -333,6 +336,9 @@ impl TestSource for SearchSource<'_> {
             follow_ups: self.follow_ups,
         });
         let is_accepted = run.outcome == RunOutcome::Violation && self.results.unexpected_failures(&run).is_empty();
+        if run.outcome == RunOutcome::Violation && !is_accepted {
+            self.time_limits.note_failure();
+        }
         Ok((!is_accepted).then_some(run.outcome))
     }
 

@@ -6,8 +6,8 @@
 //! counts only if it fails in the same way, that is, if it violates the same property.
 //!
 //! When a message is left out, the next one on its link gets its delay, so a smaller run may miss the failure by
-//! milliseconds, and most failures take luck. So the search draws small parts of the run at random (`cut.rs`), each
-//! under another seed, and continues with the first that fails. It draws from the smallest run so far and, since that
+//! milliseconds, and most failures take luck. So the search draws small parts of the run at random (`random_subsets.rs`),
+//! each under another seed, and continues with the first that fails. It draws from the smallest run so far and, since that
 //! may lack what an even smaller one needs, from the original one in turn. At the end it leaves out every fault and
 //! every operation once, under a few seeds each ([`smallest`]).
 //!

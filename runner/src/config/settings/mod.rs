@@ -250,10 +250,10 @@ pub struct RunConfig {
     #[arg(skip)]
     #[serde(skip)]
     pub(crate) ends_at_crash: bool,
-    /// Kills the nodes at the end, instead of waiting for them to shut down.
+    /// Such a test waits neither for its nodes to shut down, nor a second time for a node that has not recovered.
     #[arg(skip)]
     #[serde(skip)]
-    pub(crate) skips_shutdown: bool,
+    pub(crate) is_part_of_search: bool,
     /// Leaves out the search for the request that made the replicas diverge.
     #[arg(skip)]
     #[serde(skip)]

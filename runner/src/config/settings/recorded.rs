@@ -111,7 +111,7 @@ impl RunConfig {
     /// Returns `recorded`, with the settings of `self` that no record may choose.
     pub(crate) fn with_recorded(&self, recorded: Self) -> Self {
         Self {
-            skips_shutdown: self.skips_shutdown,
+            is_part_of_search: self.is_part_of_search,
             url: self.url.clone(),
             etcd_flag: self.etcd_flag.clone(),
             crash_state: self.crash_state.clone(),

@@ -21,7 +21,7 @@ impl<W: World> Phases<'_, W> {
     /// Reads and compares, restarts the nodes, and waits until they serve. A cluster that has already failed is left as it
     /// is, so that the restart does not get the blame.
     pub(super) async fn final_restart(&self, keys: &BTreeSet<String>, seen: &mut Observations) {
-        if seen.progress.iter().flatten().any(|node| node.read_after.is_none()) {
+        if seen.has_unrecovered_node() {
             return;
         }
 

@@ -188,7 +188,7 @@ impl SearchWorker<'_> {
 
     /// Returns runs that repeat a sequence and fail one of its syncs. Each kind of file gets a turn before any gets a second.
     pub(super) fn failing_syncs(&mut self, recording: &Recording, script: &WorkloadScript) -> Vec<WorkloadScript> {
-        if script.shape == WorkloadShape::Tour {
+        if script.shape == WorkloadShape::Tour || !self.shared.plan.fails_syncs {
             return Vec::new();
         }
 
