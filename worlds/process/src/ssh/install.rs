@@ -111,9 +111,11 @@ impl Login {
         );
         let name = format!("agent-{}", hex::encode(&Sha256::digest(identity)[..8]));
         if printed.lines().all(|line| line != name) {
+            // Hosts may share a home directory, and their shells may have the same PID.
+            let partial = format!("agent-{}-$$", hex::encode(&Sha256::digest(destination)[..8]));
             let copy = format!(
                 "mkdir -p {cache} && cd {cache} && find . -maxdepth 1 -name \"agent-*\" -mtime +7 -delete && \
-                 cat > agent-$$ && test $(wc -c < agent-$$) -eq {} && chmod 755 agent-$$ && mv agent-$$ {name}",
+                 cat > {partial} && test $(wc -c < {partial}) -eq {} && chmod 755 {partial} && mv {partial} {name}",
                 metadata.len()
             );
             let copied = login.run(&copy, Some(file), COPY_TIMEOUT);
