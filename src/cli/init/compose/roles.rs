@@ -67,17 +67,20 @@ impl Group<'_> {
         self.services[0].image_names.iter().any(|name| name.contains(word))
     }
 
-    /// Returns true if the services run the same program, and their names differ only by a number or a single letter.
+    /// Returns true if the services run the same program, and either their names or all of their settings differ only by
+    /// numbers and single letters.
     fn is_uniform(&self) -> bool {
-        let stem = |name: &str| {
-            name.split(|c: char| !c.is_alphabetic())
+        let stem = |text: &str| {
+            text.split(|c: char| !c.is_alphabetic())
                 .filter(|word| word.len() > 1)
                 .join("-")
         };
-        self.services
-            .iter()
-            .map(|service| (stem(&service.name), service.program()))
-            .all_equal()
+        let services = || self.services.iter();
+        let has_like_names = services().map(|service| stem(&service.name)).all_equal();
+        let has_like_settings = services().all(|service| !service.command.is_empty())
+            && services().map(|service| stem(&service.text)).all_equal();
+
+        services().map(|service| service.program()).all_equal() && (has_like_names || has_like_settings)
     }
 
     fn is_coordinator(&self) -> bool {
