@@ -250,7 +250,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     next_step += 1;
                 }
                 (None, Some(NextAction::Start(number))) => {
-                    self.await_recovery(number).await;
+                    // A step whose event did not occur is only dropped, so it needs no recovery.
+                    if self.waiting_since.is_none() {
+                        self.await_recovery(number).await;
+                    }
                     // The run may have been stopped during the wait for recovery.
                     let was_stopped = self.timing.is_some() && self.is_run_over();
                     if !was_stopped && self.start_or_wait(number).await {
