@@ -47,7 +47,7 @@ declare -A tests_that_need=(
   [docker-sandbox]="compose::under_docker"
   [podman-sandbox]="compose::under_podman"
   [check-jsonschema]="reference::schema_validates"
-  [histories]="knossos_histories"
+  [histories]="verdicts_match_knossos"
   [port-2379]="every_way_to_start_an_etcd a_folder_is_served_again"
 )
 

@@ -228,7 +228,8 @@ test("a link opens a finding, and one click shows it in context", async () => {
   assert.ok(7 < from && from < 8.05 && 8.07 < to && to < 9.5, `${from} to ${to}`);
   assert.equal(await page.locator("[name=key] :checked").textContent(), "k2");
   const shown = await details(page);
-  assert.deepEqual([shown.Summary, shown["State before"]], ["read k2 → 794", "802"]);
+  assert.equal(shown.Summary, "read k2 → 794");
+  assert.equal(shown["State before"], "802 (counting only the finding's operations)");
   assert.match(shown["State after"], /^not possible/);
   assert.ok(await page.getByText("All runs").isVisible());
   for (const address of await page.locator('a[href^="./"]').evaluateAll((links) => links.map((link) => link.href))) {

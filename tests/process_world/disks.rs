@@ -414,7 +414,7 @@ fn volatile_disk_works_for_an_ordinary_user() {
         mkdir -m 1777 tmp
         export TRIBUNAL_BIN="$0/tribunal" TMPDIR="$0/tmp" PATH=/usr/local/bin:/usr/bin:/bin
         exec setpriv --reuid 65534 --regid 65534 --clear-groups ./tests process_world::disks:: \
-            --skip another_user_owns --skip all_of_this_works
+            --skip another_user_owns --skip ordinary_user
     "#;
     let output = Command::new("unshare")
         .args(["--mount", "sh", "-c", script])

@@ -247,7 +247,7 @@ async fn blocking_responses_applies_put_and_blocking_requests_delays_it() {
     run.close().await;
 }
 
-/// The times that a skewed process reads are tested in `worlds/process/src/vdso.rs`.
+/// The times that a skewed process reads are tested in `worlds/process/agent/src/vdso.rs`.
 #[cfg(target_arch = "x86_64")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {

@@ -363,7 +363,7 @@ mod tests {
         let mut this_test = Command::new(std::env::current_exe().expect("our program"));
         this_test
             .env("TRIBUNAL_CLOCK_READER", "1")
-            .args(["--nocapture", "another_process_reads_skewed_clocks"]);
+            .args(["--nocapture", "skews_and_restores_clocks_of_another_process"]);
         // Bash reads the wall clock with `gettimeofday`.
         let mut bash = Command::new("bash");
         bash.args(["-c", "while read; do echo ${EPOCHREALTIME/[.,]/}000 >&2; done"]);
